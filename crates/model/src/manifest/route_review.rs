@@ -107,13 +107,22 @@ fn guards_by_alias<'a>(app: &'a App, component: &Component, route: &Route) -> (V
     let program = app.behind(component);
     let is_same = |other: &Component| std::ptr::eq(other, program) || has_same_content(other, program);
     let same_source = app.spec.components.values().filter(|other| is_same(app.behind(other)));
-    let guarded = same_source
-        .flat_map(|other| &other.routes)
-        .filter(|other| route.redirect.is_none() && other.auth().is_some() && other.auth() != route.auth());
-    let reached = guarded.filter(is_reached);
+    let with_routes = same_source.flat_map(|other| other.routes.iter().map(move |guarded| (other, guarded)));
+    let guards = with_routes.filter(|(other, guarded)| {
+        // On its own host, the gateway keeps requests from passing a middleware. Another middleware for the very path is deliberate.
+        let is_other_way =
+            guarded.host != route.host && guarded.redirect.is_none() && (component.next.is_none() || guarded.path != route.path);
+        guarded.auth().is_some() && guarded.auth() != route.auth() || is_other_way && skips_middleware(app, component, other)
+    });
+    let reached = guards.map(|(_, guarded)| guarded).filter(|_| route.redirect.is_none()).filter(is_reached);
     // On one host, the gateway applies the route that is more specific for the path that the component receives.
     let rank = |route: &Route| path_pattern::rank(route.rewrite.as_ref().unwrap_or(&route.path), route.exact);
     reached.partition(|guarded| guarded.host != route.host || rank(guarded) <= rank(route))
+}
+
+/// Whether a request to `component` misses a middleware that a request to `other` passes. Any middleware may be a login.
+fn skips_middleware(app: &App, component: &Component, other: &Component) -> bool {
+    app.chain(other).any(|middleware| middleware.next.is_some() && !app.chain(component).any(|own| std::ptr::eq(own, middleware)))
 }
 
 /// An open `/index.php/admin` is an exception to a guard on `/admin`.
@@ -203,8 +212,12 @@ fn literal_parameter(route: &Route) -> Option<Remark> {
 }
 
 fn opened(guarded: &Route) -> Remark {
-    let text = format!("would be open to anybody, although `{}{}` needs `auth`", guarded.host, guarded.path);
-    Remark { code: Code::E0438, text, help: "repeat `auth` in this route, or write   auth: none   if anybody may call it" }
+    let (guard, help) = match guarded.auth() {
+        Some(_) => ("needs `auth`", "repeat `auth` in this route, or write   auth: none   if anybody may call it"),
+        None => ("passes a middleware", "give the middleware that path on this host too, or write   auth: none   if anybody may call it"),
+    };
+    let text = format!("would be open to anybody, although `{}{}` {guard}", guarded.host, guarded.path);
+    Remark { code: Code::E0438, text, help }
 }
 
 fn public_cache(route: &Route) -> Option<Remark> {

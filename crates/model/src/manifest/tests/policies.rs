@@ -149,6 +149,29 @@ fn the_other_routes_of_a_host_with_tls_redirect_unless_they_say_otherwise() {
     assert_eq!(secured.routes().map(|(.., route)| route.is_tls_only()).collect::<Vec<_>>(), [true, true, false, false, false]);
     assert_eq!(crate::manifest::to_yaml(&secured).matches("https: both").count(), 2);
     assert!(app("[{host: a.localhost, tls: auto}, {host: a.localhost, path: /b}]").routes().all(|(.., route)| !route.is_tls_only()));
+    let wildcard = app("[{host: '*.a.example', https: redirect}, {host: b.a.example}, {host: c.b.a.example}, {host: a.example}]");
+    assert_eq!(wildcard.routes().map(|(.., route)| route.is_tls_only()).collect::<Vec<_>>(), [true, true, false, false]);
+}
+
+#[test]
+fn the_path_of_a_middleware_is_not_open_on_another_host() {
+    for (login, web, is_refused) in [
+        ("{host: a.test, path: /admin}", "{host: a.test}, {host: b.test}", true),
+        ("{host: a.localhost, path: /admin}", "{host: b.test}", true),
+        ("{host: a.test, path: /admin}", "{host: b.test, path: /admin/users}", true),
+        ("{host: '*.a.test'}", "{host: b.a.test}", true),
+        ("{host: a.test, path: /admin}", "{host: a.test}, {host: a.test, path: /admin/public}", false),
+        ("{host: a.test, path: /admin}", "{host: b.test, auth: none}, {host: c.test, path: /api}", false),
+        ("{host: a.test, path: /admin}, {host: b.test, path: /admin}", "{host: a.test}, {host: b.test}", false),
+        ("{host: a.test}", "{host: b.test}", false),
+    ] {
+        let components =
+            format!("login: {{source: ./login.wasm, next: web, routes: [{login}]}}, web: {{source: ./web.wasm, routes: [{web}]}}");
+        let text = format!("{{apiVersion: shoal.dev/v1, kind: App, metadata: {{name: shop}}, spec: {{components: {{{components}}}}}}}");
+        let problems = parse(&text, "app.yaml", &vars(&[])).err().map(|problems| problems.0).unwrap_or_default();
+        let named: Vec<bool> = problems.iter().map(|problem| problem.message.contains("passes a middleware")).collect();
+        assert_eq!(named, Vec::from_iter(is_refused.then_some(true)), "{login} and {web}: {problems:?}");
+    }
 }
 
 #[test]
