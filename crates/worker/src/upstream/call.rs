@@ -130,8 +130,8 @@ impl Call {
             connection.socket.set_single_use();
             headers::set_closing(&mut request, is_sent_at_once || fears_leftovers);
             let question = || may_run.map_or_else(|| leftovers::may_survive_close(server.clone()).boxed(), |known| ready(known).boxed());
-            let is_chunked = headers::content_length(&request).is_none();
-            request.body_mut().refuse_requests_if(fears_leftovers.then(question), is_chunked);
+            let length = headers::content_length(&request);
+            request.body_mut().refuse_requests_if(fears_leftovers.then(question), length);
         }
         headers::address(&mut request, &server.target, self.host.as_ref(), self.protocol);
         let response = connection.send(request, self.spelling.clone()).await?;

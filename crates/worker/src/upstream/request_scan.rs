@@ -52,11 +52,13 @@ impl RequestScan {
 
 impl Version {
     fn after(self, byte: u8) -> Self {
+        // Older versions of Python take whatever `int` accepts.
+        let is_of_number = matches!(byte, b'0'..=b'9' | b'+' | b'-' | b'_');
         match (self, byte) {
             (Self::Start, b'H') => Self::Name(1),
             (Self::Name(count), _) if NAME.get(count) == Some(&byte) => Self::Name(count + 1),
-            (Self::Name(count), b'0'..=b'9') if count == NAME.len() => Self::Major,
-            (Self::Major | Self::Complete, b'0'..=b'9') => self,
+            (Self::Name(count), _) if count == NAME.len() && is_of_number => Self::Major,
+            (Self::Major | Self::Complete, _) if is_of_number => self,
             (Self::Major, b'.') => Self::Complete,
             _ => Self::Other,
         }
@@ -75,6 +77,8 @@ mod tests {
             (b"POST /admin?GET HTTP/1.1\n", true),
             (b"0123GET \x1c/a\n", true),
             (b"0123GET admin\r\n", true),
+            (b"DELETE /admin HTTP/+1.0_1\n", true),
+            (b"DELETE /admin HTTP/-1.-0\n", true),
             (b"GET caf\xe9\n", true),
             (b"GET \"?id=5\n", true),
             (b"GET \x01 \n", true),

@@ -37,8 +37,8 @@ struct Guard {
     /// Polled only when the scan has found one.
     may_run: Mutex<BoxFuture<'static, bool>>,
     is_asking: bool,
-    /// The encoding adds a line break to each frame, and sends the trailers.
-    is_chunked: bool,
+    /// Of the announced length. Without one, the encoding adds a line break to each frame, and sends the trailers.
+    missing_bytes: Option<usize>,
 }
 
 #[derive(Clone)]
@@ -104,10 +104,14 @@ impl Upload {
     }
 
     /// If `may_run` gives true, the body fails in place of the frame that completes a request line.
-    pub fn refuse_requests_if(&mut self, may_run: Option<BoxFuture<'static, bool>>, is_chunked: bool) {
+    pub fn refuse_requests_if(&mut self, may_run: Option<BoxFuture<'static, bool>>, length: Option<usize>) {
         let Some(source) = &mut self.0 else { return };
-        source.guard =
-            may_run.map(|may_run| Guard { scan: RequestScan::default(), may_run: Mutex::new(may_run), is_asking: false, is_chunked });
+        source.guard = may_run.map(|may_run| Guard {
+            scan: RequestScan::default(),
+            may_run: Mutex::new(may_run),
+            is_asking: false,
+            missing_bytes: length,
+        });
     }
 
     /// The bytes that were read ahead.
@@ -123,8 +127,7 @@ impl Source {
             None => ready!(Pin::new(&mut self.body).poll_frame(cx)),
         };
         let (Some(guard), Some(Ok(next))) = (&mut self.guard, &frame) else { return Poll::Ready(frame) };
-        let is_last = self.peeked.is_empty() && self.body.is_end_stream();
-        guard.is_asking = guard.is_asking || guard.finds_request(next, is_last);
+        guard.is_asking = guard.is_asking || guard.finds_request(next);
         if !guard.is_asking {
             return Poll::Ready(frame);
         }
@@ -138,13 +141,14 @@ impl Source {
 }
 
 impl Guard {
-    fn finds_request(&mut self, frame: &Frame<Bytes>, is_last: bool) -> bool {
+    fn finds_request(&mut self, frame: &Frame<Bytes>) -> bool {
         let Some(data) = frame.data_ref() else {
             let mut trailers = frame.trailers_ref().into_iter().flatten();
             return trailers.any(|(name, value)| self.scan.finds_request(&[name.as_ref(), &b": "[..], value.as_bytes(), b"\n"].concat()));
         };
-        // The end of the connection would end the last line.
-        self.scan.finds_request(data) || (is_last || self.is_chunked) && self.scan.is_at_request()
+        // The end of the connection would end the last line. Over HTTP/2, a client may report the end of its body later.
+        self.missing_bytes = self.missing_bytes.map(|missing| missing.saturating_sub(data.len()));
+        self.scan.finds_request(data) || self.missing_bytes.is_none_or(|missing| missing == 0) && self.scan.is_at_request()
     }
 }
 

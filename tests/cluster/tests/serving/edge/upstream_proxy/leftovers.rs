@@ -69,6 +69,18 @@ async fn upload(node: &Node, credentials: &str, body: String) -> Option<String> 
     Some(raw::send(&node.http, request.body(body.into()).unwrap()).await.ok()?.body)
 }
 
+/// Sends the announced length over HTTP/2, and leaves the stream open. Returns the status.
+async fn upload_without_end(node: &Node, body: String) -> u16 {
+    use futures_util::{StreamExt as _, stream};
+    use hyper_util::rt::{TokioExecutor, TokioIo};
+    let socket = TokioIo::new(TcpStream::connect(&node.http).await.unwrap());
+    let (mut sender, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), socket).await.unwrap();
+    tokio::spawn(connection);
+    let request = Request::post("http://web.localhost/").header("authorization", "Basic keep").header("content-length", body.len());
+    let frames = stream::iter([std::io::Result::Ok(hyper::body::Frame::data(bytes::Bytes::from(body)))]).chain(stream::pending());
+    sender.send_request(request.body(http_body_util::StreamBody::new(frames)).unwrap()).await.unwrap().status().as_u16()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_would_take_leftovers_for_a_request_is_asked_to_close_and_gets_no_hidden_request() {
     let (_target, node) = guarded(["python3", "-c", PYTHON]).await;
@@ -88,6 +100,7 @@ async fn a_server_that_would_take_leftovers_for_a_request_is_asked_to_close_and_
         stream.write_all(format!("POST {path} HTTP/1.1\r\n{headers}{chunks}").as_bytes()).await.unwrap();
         stream.lines().next_line().await.unwrap();
     }
+    assert_eq!(upload_without_end(&node, format!("{}GET /admin", "0".repeat(8_000))).await, 400);
     for (credentials, padding) in cases {
         upload(&node, credentials, format!("ordinary: {}", "x".repeat(padding))).await;
     }
