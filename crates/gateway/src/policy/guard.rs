@@ -122,6 +122,11 @@ pub(crate) fn in_revision<'a>(table: &'a RoutingTable, route: &'a Route, access:
     contests(table, route, access).next().map_or(Ok(route.guard()), |contest| Ok(contest.verdict()?.and_then(Route::guard)))
 }
 
+/// Whether `request` passes the guard [`in_revision`].
+pub(crate) fn admits<B>(table: &RoutingTable, route: &Route, access: Access<'_>, request: &http::Request<B>) -> bool {
+    in_revision(table, route, access).is_ok_and(|guard| guard.is_none_or(|guard| guard.caller(request).is_ok()))
+}
+
 /// `route`, or the route of a middleware before the same program, if the request only adds a suffix to its path. The middleware receives
 /// the path unchanged, and may not recognize any other spelling.
 pub(crate) fn through_middleware<'a>(table: &'a RoutingTable, route: &'a Arc<Route>, access: Access<'_>) -> &'a Arc<Route> {

@@ -171,15 +171,13 @@ impl<T: Stack> Session<T> {
     /// Whether the handshake would still pass, which a socket that only listens would never learn. Returns when to ask again.
     fn check_route(&mut self) -> Result<Instant, Close> {
         let (live, Accepted { head, address, subscriber, .. }) = (self.connection.gateway.publisher.live(), &self.socket);
-        let admits = |route: &Route| {
-            is_origin_allowed(route, address, head.headers()) && route.rule.policy.as_ref().is_none_or(|policy| policy.caller(head).is_ok())
-        };
+        let access = guard::Access { is_socket: true, ..address.access(head) };
+        let admits = |route: &Route| is_origin_allowed(route, address, head.headers()) && guard::admits(&live.table, route, access, head);
         let route = route::find_for_socket(&live, &subscriber.app, address, head, Route::takes_sockets, admits)
             .ok_or_else(|| close_for(Code::E0501, StatusCode::NOT_FOUND))?;
         if !is_origin_allowed(&route, address, head.headers()) {
             return Err(close_for(Code::E0520, StatusCode::FORBIDDEN));
         }
-        let access = guard::Access { is_socket: true, ..address.access(head) };
         let guard = guard::required(&live.table, &route, access).map_err(|_| close_for(Code::E0507, StatusCode::BAD_REQUEST))?;
         self.key_changes = guard.as_ref().and_then(|guard| Some(guard.auth.as_ref()?.jwt()?.keys.changes()));
         let expires = match guard.map(|guard| guard.caller(head)) {

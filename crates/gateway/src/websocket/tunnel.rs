@@ -217,10 +217,11 @@ impl Tunnel {
             Some(revision) => route.rule.revision == revision && standby != Some(revision),
             None => route.rule.is_upstream && route.rule.targets.iter().any(|listed| listed == target),
         };
-        let admits = |route: &Route| route.guard().is_none_or(|guard| guard.caller(&self.head).is_ok());
+        let access = self.address.access(&self.head);
+        let admits = |route: &Route| guard::admits(&live.table, route, access, &self.head);
         let route = route::find_for_socket(&live, &self.component.app, &self.address, &self.head, serves, admits);
         let route = route.ok_or(if self.revision.is_some() { TunnelEnd::Restart } else { TunnelEnd::Route })?;
-        let guard = guard::required(&live.table, &route, self.address.access(&self.head)).map_err(|_| TunnelEnd::Auth)?;
+        let guard = guard::required(&live.table, &route, access).map_err(|_| TunnelEnd::Auth)?;
         Ok(guard.cloned())
     }
 }

@@ -278,7 +278,8 @@ async fn a_tunnel_of_the_standby_ends_with_a_new_auth() {
         format!("old: {{upstream: {{targets: ['{target}']}}, routes: [{{host: {HOST}}}, {private}]}}")
     };
     deploy_watched(&node, &old(&first, "keys"));
-    let (private, mut public) = ([open(&node, "/private").await], [open(&node, "/").await]);
+    let private = [open(&node, "/private").await, open(&node, "/PRIVATE/events").await, open(&node, "/private.ws").await];
+    let mut public = [open(&node, "/").await];
     deploy_watched(&node, &old(&second, "others"));
     expect_closed(private, 1001).await;
     expect_open(&mut public).await;
