@@ -82,10 +82,8 @@ impl QueuedRequests {
 
     /// Adds the head of `request`, and its possible body, until they are dropped.
     pub(super) fn add(&mut self, request: &mut Request<WasiBody>) -> [QueuedBytes; 2] {
-        // A clone has no spare capacity, see `shrink_to_fit`. A map that has only grown has little of it.
-        if request.headers().capacity() > 2 * request.headers().keys_len() + SPARE_FIELDS_MAX {
-            *request.headers_mut() = request.headers().clone();
-        }
+        // A clone has no spare capacity, see `shrink_to_fit`. `capacity` does not show the room for repeated fields.
+        *request.headers_mut() = request.headers().clone();
         let body_bytes = if request.body().is_end_stream() { 0 } else { limits::BODY_RETAINED_BYTES_MAX };
         let uri = request.uri();
         let uri_bytes = uri.authority().map_or(0, |name| name.as_str().len()) + uri.path_and_query().map_or(0, |path| path.as_str().len());
@@ -141,9 +139,6 @@ fn bytes_of_headers(headers: &HeaderMap) -> usize {
     let texts: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
     texts + headers.capacity().max(headers.len()) * FIELD_BYTES
 }
-
-/// The capacity of the smallest map.
-const SPARE_FIELDS_MAX: usize = 6;
 
 /// A header name that no map contains.
 const ABSENT_FIELD: &str = "x-shoal-no-field";

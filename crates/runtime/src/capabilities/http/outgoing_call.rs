@@ -1,4 +1,4 @@
-//! Outgoing requests of WASI 0.2 guests. wasmtime's own handler copies the headers, and starts a second task for each response. That task
+//! Outgoing requests of WASI 0.2 guests. wasmtime's own handler starts a second task for each response. That task
 //! has nothing to do here, and it wakes another thread.
 
 use std::mem;
