@@ -11,7 +11,7 @@ use std::{
 use clap::Args;
 use model::{
     Code,
-    app::{Component, Part, Source},
+    app::{Part, Source},
     id::ComponentId,
     problem::Problem,
 };
@@ -42,7 +42,7 @@ pub struct BuildCommand {
     pub directory: PathBuf,
     /// None if the component's source is not on this machine.
     product: Option<Product>,
-    /// The directory of the manifest, if `files` has the whole project.
+    /// The directory of the manifest, if any component of the app has the whole project in `files`.
     project: Option<PathBuf>,
 }
 
@@ -82,19 +82,20 @@ impl From<PrebuiltArgs> for Builds {
 /// The builds of `documents`.
 pub fn of(documents: &Documents) -> impl Iterator<Item = (ComponentId, BuildCommand)> {
     documents.apps.iter().flat_map(|loaded| {
-        loaded.app.spec.components.iter().flat_map(|(name, component)| {
-            let builds = component.parts().filter_map(|part| build_of(component, part, &loaded.directory));
+        let has_project = loaded.app.spec.components.values().any(project_files::is_used_by);
+        loaded.app.spec.components.iter().flat_map(move |(name, component)| {
+            let builds = component.parts().filter_map(move |part| build_of(part, &loaded.directory, has_project));
             builds.map(|build| (loaded.app.id().component(name.clone()), build))
         })
     })
 }
 
-fn build_of(component: &Component, part: Part<'_>, manifest_directory: &Path) -> Option<BuildCommand> {
+fn build_of(part: Part<'_>, manifest_directory: &Path, has_project: bool) -> Option<BuildCommand> {
     let build = part.build?;
     let directory = manifest_directory.join(&build.dir);
     let watch = WatchList::new(&build.watch, |entry| resolved(&directory.join(entry)));
     let product = output_of(part, manifest_directory).map(|output| Product { output, watch });
-    let project = project_files::is_used_by(component).then(|| manifest_directory.to_owned());
+    let project = has_project.then(|| manifest_directory.to_owned());
     Some(BuildCommand { command: build.command.clone(), directory, product, project })
 }
 
