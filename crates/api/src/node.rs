@@ -16,7 +16,7 @@ use model::{
     id::{AppId, ComponentId, Digest, Generation, Index, Name, NodeId, PlacementId, RevisionNumber},
     policy::RoutePolicy,
     quantity::{Bytes, Millis},
-    release::ReleaseRule,
+    release::{MiddlewareChanges, ReleaseRule},
     routing::privacy::Privacy,
 };
 use serde::{Deserialize, Serialize};
@@ -140,6 +140,9 @@ pub struct AssignedApp {
     /// The components that are upstreams, in the revisions that gateways use.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub upstreams: Vec<(Name, RevisionNumber)>,
+    /// How the middleware of its other revisions differs.
+    #[serde(default, skip_serializing_if = "MiddlewareChanges::is_empty")]
+    pub middleware: MiddlewareChanges,
     /// The targets behind its routes, for a worker that receives no routes. A drain continues the transfers to them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub targets: Vec<String>,
@@ -170,6 +173,7 @@ impl AssignedApp {
             serving: None,
             release: None,
             upstreams: Vec::new(),
+            middleware: MiddlewareChanges::default(),
             targets: Vec::new(),
             guarded: None,
         }

@@ -29,6 +29,7 @@ pub mod limits;
 mod links;
 mod live_table;
 pub mod mesh;
+mod next_call;
 mod normalize;
 mod pending_secrets;
 mod policy;

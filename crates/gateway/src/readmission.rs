@@ -1,4 +1,5 @@
-//! A request goes on only while the route that it would take now has its key, or needs none. A download outlasts the expiry of its token. Pure.
+//! A request goes on only while the route that it would take now has its key, or needs none, and has no middleware that the
+//! request has missed. A download outlasts the expiry of its token. Pure.
 
 use std::sync::Arc;
 
@@ -31,6 +32,14 @@ pub(crate) fn goes_on(table: &RoutingTable, Running { host, path, sent_path, met
     // Another app may have taken the route with the same keys. Otherwise its routes say nothing about this request.
     let (own, foreign): (Vec<_>, Vec<_>) = found.partition(|route| route.rule.component.app == *app);
     let access = Access { query, sent_path, is_socket: false, overrides: &[] };
+    let revision = route.rule.revision;
+    // Before the switch, the new revision may do without a middleware.
+    let is_tried = release.is_some_and(|release| release.rule.split != Split::Watch && release.rule.new == revision);
+    let is_unguarded = !is_tried && table.apps.get(app).is_some_and(|part| part.middleware.unguarded.contains(&revision));
+    let other = own.first().filter(|serving| is_unguarded && serving.rule.revision != revision);
+    if other.is_some_and(|serving| guard::through_middleware(table, serving, access).rule.behind.is_some()) {
+        return false;
+    }
     let has_key = |route: &&Arc<Route>| match guard::in_revision(table, guard::through_middleware(table, route, access), access) {
         Ok(guard) => guard?.auth.as_ref().map(|auth| key.is_some_and(|key| !auth.lacks(key))),
         Err(_) => Some(false),

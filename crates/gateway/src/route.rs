@@ -19,7 +19,7 @@ use crate::{
     exchange::Exchange,
     limits::LOCAL_HOSTS_NAMED_MAX,
     live_table::LiveTable,
-    normalize, preflight, privacy, readiness,
+    next_call, normalize, preflight, privacy, readiness,
     refusal::Refusal,
     release::choice::{self, Chosen},
     request::{Destination, HostAndPath, Link, NormalizedRequest, RoutedRequest},
@@ -60,6 +60,7 @@ where
             None if live.table.releases.is_empty() => find_route(&live, &address, &request).map(|serving| (serving, None)),
             None => choice::choose(&live, &address, &request, exchange.client, find_route(&live, &address, &request)),
         };
+        let found = found.and_then(|(found, choice)| Ok((keep_middleware(&live, &request, found)?, choice)));
         let found = found.and_then(|found| keep_private(found, &address, &request, &exchange));
         if let Ok((destination, _)) = &found
             && let Some(vary) = live.table.vary(&destination.route, address.query(&request))
@@ -114,6 +115,14 @@ where
     }
 }
 
+fn keep_middleware<B>(live: &LiveTable, request: &Request<B>, found: Destination) -> Result<Destination, Refusal> {
+    if next_call::skips_middleware(&live.table, request, &found.route) {
+        Err(Refusal::NoEndpoint { waited: Duration::ZERO })
+    } else {
+        Ok(found)
+    }
+}
+
 /// A request reaches neither revision of a release through a route that is hidden from it.
 fn keep_private<B>(mut found: Chosen, address: &HostAndPath, request: &Request<B>, exchange: &Exchange) -> Result<Chosen, Refusal> {
     let is_hidden = |destination: &Destination| privacy::hides(&destination.route, address, request, exchange);
@@ -163,13 +172,16 @@ pub(crate) fn find_again(live: &LiveTable, routed: &RoutedRequest) -> Result<Des
         let found = choice::find_in(live, release, &routed.address, &routed.request)?;
         (release.rule.split != Split::Watch || found.backend.endpoints.can_serve()).then_some(found)
     });
-    pinned.map_or_else(|| find_route(live, &routed.address, &routed.request), Ok)
+    keep_middleware(live, &routed.request, pinned.map_or_else(|| find_route(live, &routed.address, &routed.request), Ok)?)
 }
 
 /// The destination of `request` in the serving revision.
 fn find_route<B>(live: &LiveTable, address: &HostAndPath, request: &Request<B>) -> Result<Destination, Refusal> {
     let route = match request.extensions().get::<Link>() {
-        Some(link) => live.table.find_link(&link.to).ok_or(Refusal::NoEndpoint { waited: Duration::ZERO })?,
+        Some(link) => {
+            let renamed = next_call::renamed_target(&live.table, request);
+            live.table.find_link(renamed.as_ref().unwrap_or(&link.to)).ok_or(Refusal::NoEndpoint { waited: Duration::ZERO })?
+        }
         None => match live.table.find(address.query(request)) {
             RouteMatch::Route(route) => suffix_route::of(&live.table, route, address, request),
             RouteMatch::MethodNotAllowed(methods) => return Err(Refusal::MethodNotAllowed(methods)),

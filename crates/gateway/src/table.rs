@@ -6,6 +6,7 @@
 //! routes match the headers but not the method ends the search with 405.
 
 pub(crate) mod builder;
+mod instances;
 mod update;
 mod vary;
 
@@ -19,7 +20,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header::CONNECTION};
 use model::{
     app::Https,
     id::{AppId, ComponentId, RevisionNumber},
-    release::ReleaseRule,
+    release::{MiddlewareChanges, ReleaseRule},
     rollout::Split,
     routing::{
         header_name::{collides, is_ambiguous, is_hidden_from_routes, is_hop_by_hop},
@@ -30,6 +31,7 @@ use model::{
 };
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 
+pub use self::instances::{Endpoint, Instances};
 use crate::{
     headers::elements,
     host,
@@ -96,30 +98,6 @@ impl RouteRule {
     pub(crate) fn program(&self) -> (&AppId, &model::id::Name) {
         (&self.component.app, self.behind.as_ref().unwrap_or(&self.component.component))
     }
-}
-
-/// The local instances of one component at one revision, and its queue settings.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Instances {
-    /// The component.
-    pub component: ComponentId,
-    /// The revision.
-    pub revision: RevisionNumber,
-    /// Maximum length of the queue.
-    pub queue_length: u32,
-    /// Maximum time in the queue.
-    pub queue_wait: Duration,
-    /// The ready instances of this process. [`crate::Handle::set_remote_endpoints`] sets those of other nodes.
-    pub endpoints: Vec<Endpoint>,
-}
-
-/// A ready instance of this process.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Endpoint {
-    /// The ordinal of the instance.
-    pub ordinal: u32,
-    /// Concurrent requests (`maxInFlight`).
-    pub capacity: u32,
 }
 
 /// Why a route rule is invalid.
@@ -191,6 +169,7 @@ pub(crate) struct AppTable {
     pub(crate) guarded: Vec<Arc<Route>>,
     /// The routes that lead to a middleware.
     pub(crate) with_middleware: Vec<Arc<Route>>,
+    pub(crate) middleware: MiddlewareChanges,
     links: Vec<Arc<Route>>,
     release: Option<ReleaseRule>,
     acme_hosts: Vec<String>,

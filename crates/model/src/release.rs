@@ -51,3 +51,20 @@ pub struct ReleaseReport {
     /// The components that had requests.
     pub components: BTreeMap<Name, Evidence>,
 }
+
+/// How the middleware of an app's other revisions differs. Their requests may still be under way.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct MiddlewareChanges {
+    /// The revisions that lack a middleware of the serving or the wanted revision.
+    pub unguarded: Vec<RevisionNumber>,
+    /// For each `next` that the serving revision lacks, the `next` that the same middleware has there.
+    pub renamed: BTreeMap<Name, Name>,
+}
+
+impl MiddlewareChanges {
+    /// Whether all revisions agree.
+    pub fn is_empty(&self) -> bool {
+        self.unguarded.is_empty() && self.renamed.is_empty()
+    }
+}

@@ -119,7 +119,8 @@ pub(super) fn assigned(
     let secrets = secrets(state, &record.id, &programs, all_routes, sources);
     let in_use = serving.into_iter().chain(release.iter().flat_map(|release| [release.rule.old, release.rule.new]));
     let upstreams = upstreams(state, &record.id, &in_use.collect());
-    Some(AssignedApp { app: record.id.clone(), programs, routes, secrets, prepare, serving, release, upstreams, targets, guarded: None })
+    let (app, middleware) = (record.id.clone(), super::middleware_changes::of(state, record, |revision| sources.app(revision)));
+    Some(AssignedApp { app, programs, routes, secrets, prepare, serving, release, upstreams, middleware, targets, guarded: None })
 }
 
 fn upstreams(state: &State, app: &AppId, numbers: &BTreeSet<RevisionNumber>) -> Vec<(Name, RevisionNumber)> {

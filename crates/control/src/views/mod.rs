@@ -17,6 +17,7 @@ pub mod jobs;
 pub mod live_reports;
 pub mod liveness;
 pub mod load;
+mod middleware_changes;
 mod node_faults;
 pub mod object_views;
 pub mod regions;

@@ -128,6 +128,11 @@ impl TableBuilder {
         self.part(&component.app).links.push(Arc::new(route));
     }
 
+    /// Sets how the middleware of the other revisions of `app` differs.
+    pub fn middleware_changes(&mut self, app: &AppId, changes: model::release::MiddlewareChanges) {
+        self.part(app).middleware = changes;
+    }
+
     /// Answers the challenges of an issuer for `host`, which `app` has a route of.
     pub fn acme_host(&mut self, app: &AppId, host: String) {
         self.part(app).acme_hosts.push(host);

@@ -72,6 +72,7 @@ pub struct AppAssignment {
     pub release: Option<AssignedRelease>,
     /// The components that are upstreams, by revision.
     pub upstreams: Vec<(model::id::Name, RevisionNumber)>,
+    pub middleware: model::release::MiddlewareChanges,
     /// See [`AssignedApp::targets`]. Only drains read them, so they are not saved.
     pub targets: Vec<String>,
 }
@@ -202,19 +203,10 @@ impl AssignmentState {
         }
         gone.into_iter().for_each(|app| self.replace_app(&app, AppAssignment::default()));
         for assigned in offered.apps {
-            let AssignedApp { app, programs, routes, prepare, serving, release, upstreams, targets, secrets: _, guarded: _ } = assigned;
-            self.replace_app(
-                &app,
-                AppAssignment {
-                    programs: programs.into_iter().map(Arc::new).collect(),
-                    routes,
-                    prepare,
-                    serving,
-                    release,
-                    upstreams,
-                    targets,
-                },
-            );
+            let AssignedApp { app, programs, routes, prepare, serving, release, upstreams, middleware, targets, secrets: _, guarded: _ } =
+                assigned;
+            let programs = programs.into_iter().map(Arc::new).collect();
+            self.replace_app(&app, AppAssignment { programs, routes, prepare, serving, release, upstreams, middleware, targets });
         }
         self.forget_stopped();
         self.version += 1;

@@ -99,7 +99,14 @@ impl GatewayFeed {
                 builder.acme_host(app, route.host.clone());
             }
         }
-        for component in self.linked.keys_from(&ProgramKey::first_of(app).component).take_while(|component| component.app == *app) {
+        if !part.middleware.is_empty() {
+            builder.middleware_changes(app, part.middleware.clone());
+        }
+        let first = ProgramKey::first_of(app).component;
+        let mut linked: BTreeSet<ComponentId> = self.linked.keys_from(&first).take_while(|one| one.app == *app).cloned().collect();
+        let renamed = part.middleware.renamed.iter().filter(|(earlier, _)| linked.contains(&app.component((*earlier).clone())));
+        linked.extend(renamed.map(|(_, now)| app.component(now.clone())).collect::<Vec<_>>());
+        for component in &linked {
             let link = |revision| {
                 if part.upstreams.contains(&(component.component.clone(), revision)) {
                     builder.upstream_link(component, revision);

@@ -1,4 +1,5 @@
 //! A middleware that lies about the origin of each request. At `/anonymous` it also drops the header that names the request.
+//! At `/buffered` it reads the whole body first.
 
 use wstd::http::{Body, Client, Error, HeaderValue, Request, Response};
 
@@ -11,6 +12,9 @@ async fn main(mut request: Request<Body>) -> Result<Response<Body>, Error> {
     }
     if request.uri().path() == "/anonymous" {
         request.headers_mut().remove("x-shoal-next");
+    }
+    if request.uri().path() == "/buffered" {
+        *request.body_mut() = request.body_mut().contents().await?.to_vec().into();
     }
     *request.uri_mut() = format!("http://next.internal{}", request.uri().path()).parse()?;
     Client::new().send(request).await

@@ -198,6 +198,68 @@ async fn no_other_revision_is_a_way_around_a_middleware() {
     assert_eq!(get(&node, asset, &[]).await.status, 404);
 }
 
+/// Reads until `text` has arrived, or the connection has ended.
+async fn receives(stream: &mut TcpStream, text: &str) -> bool {
+    let mut received = Vec::new();
+    while !String::from_utf8_lossy(&received).contains(text) {
+        if !matches!(stream.read_buf(&mut received).await, Ok(1..)) {
+            return false;
+        }
+    }
+    true
+}
+
+async fn open_echo(node: &Node) -> TcpStream {
+    let mut stream = TcpStream::connect(&node.http).await.expect("a connection");
+    let head = format!("POST /echo HTTP/1.1\r\nhost: {HOST}\r\ntransfer-encoding: chunked\r\n\r\n");
+    stream.write_all(head.as_bytes()).await.expect("sent");
+    assert!(echoes(&mut stream).await);
+    stream
+}
+
+async fn echoes(stream: &mut TcpStream) -> bool {
+    stream.write_all(b"4\r\nping\r\n").await.is_ok() && receives(stream, "ping").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_middleware_ends_the_streams_that_have_missed_it() {
+    let node = Node::start().await;
+    let front = |next: &str| json!({"source": guest("parts-forger"), "routes": [{"host": HOST}], "next": next});
+    let web = |version: &str| json!({"source": guest("keeper"), "env": {"V": version}, "reuse": {"mode": "concurrent"}});
+    node.apply(&app(&json!({"front": front("web"), "web": web("1")}))).expect(0);
+    let mut stream = open_echo(&node).await;
+    node.apply(&app(&json!({"front": front("web"), "web": web("2")}))).expect(0);
+    // A younger request is not checked again.
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    assert!(echoes(&mut stream).await);
+
+    let mut inserted = login("web");
+    inserted["routes"] = json!([]);
+    node.apply_with_permissions(&app(&json!({"front": front("login"), "login": inserted, "web": web("2")}))).expect(0);
+    assert_eq!(get(&node, "/count", &[]).await.status, 401);
+    assert!(!echoes(&mut stream).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_in_a_middleware_outlasts_the_name_of_its_next() {
+    let node = Node::start().await;
+    let with_next = |name: &str| {
+        let front = json!({"source": guest("parts-forger"), "routes": [{"host": HOST}], "next": name, "resources": {"timeout": "2m"}});
+        app(&json!({"front": front, name: {"source": guest("hello")}}))
+    };
+    node.apply(&with_next("web")).expect(0);
+    node.apply_with_permissions(&with_next("renamed")).expect(0);
+    let mut stream = TcpStream::connect(&node.http).await.expect("a connection");
+    let head = format!("POST /buffered HTTP/1.1\r\nhost: {HOST}\r\nexpect: 100-continue\r\ncontent-length: 1\r\nconnection: close\r\n\r\n");
+    stream.write_all(head.as_bytes()).await.expect("sent");
+    assert!(receives(&mut stream, "100 Continue").await);
+
+    node.run("rollout undo app/shop --yes").expect(0);
+    eventually("the end of `renamed`", || async { (!node.run("get instances").out.contains("renamed")).then_some(()) }).await;
+    stream.write_all(b"x").await.expect("sent");
+    assert!(receives(&mut stream, "Hello from Shoal").await);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_javascript_middleware_of_the_manual_runs() {
     if !cluster_tests::engines::available(&["javascript"]) {
