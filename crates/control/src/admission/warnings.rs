@@ -131,6 +131,6 @@ mod tests {
         check("{host: a.test}, {host: a.test, path: /x, tls: {secret: a}, https: both}", &[]);
         check("{host: b.test, https: redirect}", &[]);
         let at = "spec.components.web.routes[1].https";
-        check("{host: a.test}, {host: a.test, path: /x, https: redirect}, {host: a.test, path: /y, https: redirect}", &[at]);
+        check("{host: a.test, tls: off}, {host: a.test, path: /x, https: redirect}, {host: a.test, path: /y, https: redirect}", &[at]);
     }
 }

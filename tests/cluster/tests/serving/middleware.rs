@@ -224,7 +224,8 @@ async fn echoes(stream: &mut TcpStream) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_middleware_ends_the_streams_that_have_missed_it() {
     let node = Node::start().await;
-    let front = |next: &str| json!({"source": guest("parts-forger"), "routes": [{"host": HOST}], "next": next});
+    let source = standard_middleware(&node);
+    let front = |next: &str| json!({"source": source, "routes": [{"host": HOST}], "next": next});
     let web = |version: &str| json!({"source": guest("keeper"), "env": {"V": version}, "reuse": {"mode": "concurrent"}});
     node.apply(&app(&json!({"front": front("web"), "web": web("1")}))).expect(0);
     let mut stream = open_echo(&node).await;
