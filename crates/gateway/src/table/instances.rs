@@ -15,7 +15,7 @@ pub struct Instances {
     pub queue_length: u32,
     /// Maximum time in the queue.
     pub queue_wait: Duration,
-    /// The ready instances of this process. [`crate::Handle::set_remote_endpoints`] sets those of other nodes.
+    /// The ready instances of this process. [`crate::Handle::set_remote_endpoints`] sets the instances of other nodes.
     pub endpoints: Vec<Endpoint>,
 }
 
