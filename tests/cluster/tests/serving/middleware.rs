@@ -228,10 +228,12 @@ async fn a_new_middleware_ends_the_streams_that_have_missed_it() {
     let front = |next: &str| json!({"source": source, "routes": [{"host": HOST}], "next": next});
     let web = |version: &str| json!({"source": guest("keeper"), "env": {"V": version}, "reuse": {"mode": "concurrent"}});
     node.apply(&app(&json!({"front": front("web"), "web": web("1")}))).expect(0);
-    let mut stream = open_echo(&node).await;
+    let (mut stream, opened) = (open_echo(&node).await, std::time::Instant::now());
     node.apply(&app(&json!({"front": front("web"), "web": web("2")}))).expect(0);
-    // A younger request is not checked again.
-    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    // The gateway checks a request again only after its first second.
+    while opened.elapsed().as_secs() == 0 {
+        assert!(echoes(&mut stream).await);
+    }
     assert!(echoes(&mut stream).await);
 
     let mut inserted = login("web");
