@@ -18,8 +18,13 @@ use crate::{
 
 /// Whether `route` does not exist for the client of `request`. The events of a socket have passed with its handshake.
 pub(crate) fn hides<B>(route: &Route, address: &HostAndPath, request: &Request<B>, exchange: &Exchange) -> bool {
-    let is_foreign = route.rule.privacy.is_local && !is_local(request.headers(), exchange);
-    !address.is_socket && (is_foreign || is_for_trigger(route, request.method(), request.uri().path()))
+    !address.is_socket
+        && (is_out_of_reach(route, request.headers(), exchange) || is_for_trigger(route, request.method(), request.uri().path()))
+}
+
+/// Whether `route` is a `localhost` route, and the client is on another machine.
+pub(crate) fn is_out_of_reach(route: &Route, headers: &HeaderMap, exchange: &Exchange) -> bool {
+    route.rule.privacy.is_local && !is_local(headers, exchange)
 }
 
 /// Whether the client is on this machine. Any proxy is believed if it names a remote client, because it may be on this machine itself.

@@ -19,12 +19,12 @@ const PATH: &str = "/.shoal/ready";
 pub(crate) const HOST: &str = "ready.invalid";
 
 /// The answer to `PATH`, `PATH/HOST` and `PATH/HOST/PATH`; none for another path.
-pub(crate) fn answer(live: &LiveTable, is_draining: bool, path: &str) -> Option<Refusal> {
+pub(crate) fn answer(live: &LiveTable, is_draining: bool, path: &str, is_hidden: impl Fn(&Route) -> bool) -> Option<Refusal> {
     let asked = path.strip_prefix(PATH).filter(|rest| rest.is_empty() || rest.starts_with('/'))?.trim_start_matches('/');
     let obstacle = match asked {
         _ if is_draining => Some("this node is shutting down".to_owned()),
         "" => None,
-        asked => obstacle(live, asked),
+        asked => obstacle(live, asked, is_hidden),
     };
     let headers = [(header::CONTENT_TYPE, "text/plain"), (header::CACHE_CONTROL, "no-store"), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
     let headers: HeaderMap = headers.into_iter().map(|(name, value)| (name, HeaderValue::from_static(value))).collect();
@@ -35,7 +35,7 @@ pub(crate) fn answer(live: &LiveTable, is_draining: bool, path: &str) -> Option<
 }
 
 /// A route that has no instance anywhere, or only in a region that the cluster has lost, counts only if no other works: it would take every gateway out, and none is better.
-fn obstacle(live: &LiveTable, asked: &str) -> Option<String> {
+fn obstacle(live: &LiveTable, asked: &str, is_hidden: impl Fn(&Route) -> bool) -> Option<String> {
     let (host, path) = asked.find('/').map_or((asked, ""), |at| asked.split_at(at));
     let Some(host) = host::normalize(host) else { return Some("what follows /.shoal/ready/ is not a host".to_owned()) };
     let mut routes: Vec<&Arc<Route>> = live.table.routes_of(&host).collect();
@@ -43,6 +43,7 @@ fn obstacle(live: &LiveTable, asked: &str) -> Option<String> {
         let found = live.table.find(RouteQuery { host: &host, path, method: &Method::GET, headers: &HeaderMap::new(), hidden: None });
         routes = if let RouteMatch::Route(route) = found { vec![route] } else { Vec::new() };
     }
+    routes.retain(|route| !is_hidden(route));
     if routes.is_empty() {
         return Some("there is no such route".to_owned());
     }

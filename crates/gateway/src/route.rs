@@ -60,6 +60,7 @@ where
             None if live.table.releases.is_empty() => find_route(&live, &address, &request).map(|serving| (serving, None)),
             None => choice::choose(&live, &address, &request, exchange.client, find_route(&live, &address, &request)),
         };
+        let found = found.map_err(|refusal| keep_methods_private(&live, &address, &request, &exchange, refusal));
         let found = found.and_then(|(found, choice)| Ok((keep_middleware(&live, &request, found)?, choice)));
         let found = found.and_then(|found| keep_private(found, &address, &request, &exchange));
         if let Ok((destination, _)) = &found
@@ -115,6 +116,22 @@ where
     }
 }
 
+/// A 405 would show that a `localhost` route exists.
+fn keep_methods_private<B>(
+    live: &LiveTable,
+    address: &HostAndPath,
+    request: &Request<B>,
+    exchange: &Exchange,
+    refusal: Refusal,
+) -> Refusal {
+    let refusing = choice::refusing_route(live, address, request, &refusal);
+    if refusing.is_some_and(|found| privacy::is_out_of_reach(&found.route, request.headers(), exchange)) {
+        Refusal::NoRoute
+    } else {
+        refusal
+    }
+}
+
 fn keep_middleware<B>(live: &LiveTable, request: &Request<B>, found: Destination) -> Result<Destination, Refusal> {
     if next_call::skips_middleware(&live.table, request, &found.route) {
         Err(Refusal::NoEndpoint { waited: Duration::ZERO })
@@ -140,7 +157,8 @@ fn answer_challenge<B>(table: &RoutingTable, address: &HostAndPath, request: &Re
 
 fn answer_readiness<B>(address: &HostAndPath, request: &Request<B>, exchange: &Exchange) -> Option<Refusal> {
     let gateway = &exchange.connection.gateway;
-    readiness::answer(&gateway.publisher.live(), gateway.draining.load(Ordering::Relaxed), address.path(request.uri()))
+    let is_hidden = |route: &Route| privacy::is_out_of_reach(route, request.headers(), exchange);
+    readiness::answer(&gateway.publisher.live(), gateway.draining.load(Ordering::Relaxed), address.path(request.uri()), is_hidden)
 }
 
 /// The route that an open socket of `app` has now, in either revision of a release.

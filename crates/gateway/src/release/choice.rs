@@ -81,7 +81,7 @@ pub(crate) fn choose(
 }
 
 /// The route that has the path of `request`, but not its method.
-fn refusing_route<B>(live: &LiveTable, address: &HostAndPath, request: &Request<B>, refusal: &Refusal) -> Option<Destination> {
+pub(crate) fn refusing_route<B>(live: &LiveTable, address: &HostAndPath, request: &Request<B>, refusal: &Refusal) -> Option<Destination> {
     let Refusal::MethodNotAllowed(methods) = refusal else { return None };
     let RouteMatch::Route(route) = live.table.find(RouteQuery { method: methods.first()?, ..address.query(request) }) else { return None };
     Some(Destination { route: route.clone(), backend: live.backend(route).clone() })

@@ -67,11 +67,16 @@ async fn the_path_of_a_trigger_is_public_only_if_a_route_names_it() {
 async fn a_localhost_route_answers_only_local_clients() {
     for (flags, remote) in [(&[][..], 404), (&["--trusted-proxies", "127.0.0.1/32"], 404), (&["--public-localhost"], 200)] {
         let node = start(flags).await;
-        node.apply(&app("admin", "routes: [{host: admin.localhost}, {host: admin.test}]")).expect(0);
+        node.apply(&app("admin", "routes: [{host: admin.localhost, methods: [GET]}, {host: admin.test}]")).expect(0);
         assert_eq!(status(&node, "GET admin.localhost/", &[]).await, 200);
         assert_eq!(status(&node, "GET admin.localhost/", &[("x-forwarded-for", "::1, 127.0.0.1")]).await, 200);
         for named in [REMOTE, ("x-real-ip", "203.0.113.7"), ("forwarded", "proto=http;For=\"[2001:db8::7]:4711\"")] {
             assert_eq!(status(&node, "GET admin.localhost/", &[named]).await, remote, "{flags:?} {named:?}");
+        }
+        for (request, shown, hidden) in [("POST admin.localhost/", 405, 404), ("GET ready.invalid/.shoal/ready/admin.localhost", 200, 503)]
+        {
+            assert_eq!(status(&node, request, &[]).await, shown, "{request}");
+            assert_eq!(status(&node, request, &[REMOTE]).await, if remote == 200 { shown } else { hidden }, "{flags:?} {request}");
         }
         assert_eq!(status(&node, "GET admin.test/", &[REMOTE]).await, 200);
     }
