@@ -170,6 +170,11 @@ impl Frozen {
         self.derived().has_links
     }
 
+    /// Each component with the target of each of its HTTP links, including `next`.
+    pub fn http_links(&self) -> &[(Name, LinkTarget)] {
+        &self.derived().http_links
+    }
+
     /// Whether a component has a trigger.
     pub fn has_triggers(&self) -> bool {
         self.derived().has_triggers

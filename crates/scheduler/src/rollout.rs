@@ -42,7 +42,7 @@ use state::{
 use self::handover::Handover;
 use crate::{
     capacity::{CapacityError, FreeCapacity},
-    cutover, faults,
+    cutover, deletion, faults,
     limits::{RETRY_MILLIS, STEPS_PER_PLAN_MAX, VOLUME_RETRY_MILLIS},
     observed_state::{ObservedState, is_failed},
     pending::{Exclusion, PendingReason, PriorityWait},
@@ -58,7 +58,7 @@ pub fn plan_app(state: &State, observed: &ObservedState, now: Timestamp, app: &A
     let mut planner = AppPlanner::new(state, observed, now, app);
     planner.forget_stopped(capacity);
     if app.is_deleting {
-        planner.stop_where(|_| true, |_| "the app is deleted".to_owned());
+        planner.stop_deleted();
     } else if let Some((code, message)) =
         planner.rollout_failure().or_else(|| planner.coupled_failure()).or_else(|| planner.stalled_handover())
     {
@@ -277,6 +277,15 @@ impl<'a> AppPlanner<'a> {
         if done && self.all_ready(app.wanted) {
             self.steps.push(PlanStep::CompleteRollout { app: app.id.clone(), revision: app.wanted });
         }
+    }
+
+    fn stop_deleted(&mut self) {
+        if self.running.is_empty() {
+            return;
+        }
+        let (app, called) = (self.app, deletion::still_called(self.state, self.observed, self.app));
+        let is_needed = |placement: &Placement| app.serves_links(placement) && called.contains(&placement.instance.component);
+        self.stop_where(|placement| !is_needed(placement), |_| "the app is deleted".to_owned());
     }
 
     /// Stops revisions that are neither wanted nor serving.

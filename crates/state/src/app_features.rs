@@ -38,6 +38,7 @@ fn features_of(state: &State, app: &AppRecord) -> [bool; AppFeature::ALL.len()] 
         AppFeature::AcmeHost => revisions.iter().any(|frozen| !frozen.acme_hosts().is_empty()),
         AppFeature::Auth => revisions.iter().any(|frozen| frozen.has_auth()),
         AppFeature::Volume => revisions.iter().any(|frozen| !frozen.volumes().is_empty()),
+        AppFeature::Deleting => app.is_deleting,
     })
 }
 

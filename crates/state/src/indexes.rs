@@ -56,11 +56,21 @@ pub enum AppFeature {
     AcmeHost,
     Auth,
     Volume,
+    Deleting,
 }
 
 impl AppFeature {
-    pub(crate) const ALL: [Self; 8] =
-        [Self::Pending, Self::GatedRelease, Self::Job, Self::Cron, Self::MessageTrigger, Self::AcmeHost, Self::Auth, Self::Volume];
+    pub(crate) const ALL: [Self; 9] = [
+        Self::Pending,
+        Self::GatedRelease,
+        Self::Job,
+        Self::Cron,
+        Self::MessageTrigger,
+        Self::AcmeHost,
+        Self::Auth,
+        Self::Volume,
+        Self::Deleting,
+    ];
 }
 
 /// Only features that an app has.

@@ -42,6 +42,12 @@ fn main() -> io::Result<()> {
 
 fn shut_down() -> io::Result<()> {
     let _ = fs::write("/data/stopped", "stopped");
+    if let Ok(host) = std::env::var("FAREWELL") {
+        thread::sleep(Duration::from_millis(500));
+        let mut link = std::net::TcpStream::connect((host.as_str(), 80))?;
+        write!(link, "PUT /write/farewell HTTP/1.1\r\nHost: {host}\r\nContent-Length: 3\r\nConnection: close\r\n\r\nbye")?;
+        link.read_exact(&mut [0; 12])?;
+    }
     println!("stopped after {} requests", REQUESTS.load(Relaxed));
     Ok(())
 }
@@ -98,6 +104,7 @@ async fn serve_connection(mut stream: wstd::net::TcpStream) -> io::Result<()> {
             while let length @ 1.. = stream.read(&mut buffer).await? {
                 match request.action() {
                     ("sink", _) if buffer[length - 1] != b'!' => compute(Duration::from_millis(5)),
+                    ("answer", _) => stream.write_all(b"\x81\x05heard").await?,
                     _ => stream.write_all(&buffer[..length]).await?,
                 }
             }

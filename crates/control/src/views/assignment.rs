@@ -105,7 +105,8 @@ pub(super) fn assigned(
     // Every gateway with ingress terminates TLS for every route, so it needs all certificates.
     let mut routes = record.routed_revision().map(|number| routes_of(state, record, number, sources)).unwrap_or_default();
     let prepare: Vec<_> = precompiled.iter().copied().filter(|digest| programs.iter().all(|program| program.digest != *digest)).collect();
-    let serving = record.routed_revision();
+    // Links outlast the routes of a deleted app.
+    let serving = record.serving;
     if programs.is_empty() && prepare.is_empty() && serving.is_none() {
         return None;
     }
@@ -291,6 +292,9 @@ fn programs(state: &State, placements: &[&Placement], record: &AppRecord, source
         let booked = Some(placement.memory_bytes).filter(|bytes| *bytes != program.resources.instance_memory.0);
         let (ordinal, grant) = (placement.instance.ordinal, grant(state, placement));
         program.placements.push(AssignedPlacement { placement: placement.id, ordinal, wanted, moved, booked, grant });
+    }
+    for program in programs.values_mut().filter(|_| record.is_deleting) {
+        program.trigger = None;
     }
     // An idle component books no memory for health checks, but a new revision must pass them. The checks of an upstream need no sandbox.
     let has_load = |program: &AssignedProgram| {

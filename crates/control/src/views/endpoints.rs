@@ -218,9 +218,6 @@ fn mesh_node(node: &NodeRecord, observed: &ObservedState, has_regions: bool) -> 
 
 /// The endpoints of the serving and the desired revision and of the standby, in order of component and revision.
 fn endpoints(state: &State, observed: &ObservedState, app: &AppRecord, apps: &AppCache) -> Vec<ComponentEndpoints> {
-    if app.is_deleting {
-        return Vec::new();
-    }
     let is_ready = |placement: &&Placement| placement.should_run() && *observed.phase(placement) == PlacementPhase::Ready;
     let mut ready: BTreeMap<(Name, RevisionNumber), BTreeMap<NodeId, u32>> = BTreeMap::new();
     for placement in state.placements_of(&app.id).filter(is_ready) {
@@ -244,6 +241,11 @@ fn endpoints(state: &State, observed: &ObservedState, app: &AppRecord, apps: &Ap
             queue_wait: component.effective_queue_wait(),
             ready: ready.remove(&(name.clone(), revision.number)).unwrap_or_default().into_iter().collect(),
         }));
+    }
+    if app.is_deleting {
+        let linkable = state.placements_of(&app.id).filter(|placement| app.serves_links(placement));
+        let linkable: BTreeSet<_> = linkable.map(|placement| (&placement.instance.component, placement.revision)).collect();
+        endpoints.retain(|one| linkable.contains(&(&one.component, one.revision)));
     }
     endpoints.sort_by(|one, other| (&one.component, one.revision).cmp(&(&other.component, other.revision)));
     endpoints

@@ -19,6 +19,8 @@ use crate::{
 #[derive(Debug, Clone, Default)]
 pub(super) struct Derived {
     pub(super) has_links: bool,
+    /// Each component with the target of each of its HTTP links.
+    pub(super) http_links: Vec<(Name, LinkTarget)>,
     pub(super) listens: bool,
     pub(super) has_middleware: bool,
     /// By their digests.
@@ -93,6 +95,9 @@ impl Derived {
         self.with_data = components_with_data(app);
         self.has_middleware = app.spec.components.values().any(|component| component.next.is_some());
         self.has_links = self.has_middleware || app.spec.components.values().any(|component| !component.links.is_empty());
+        for (name, component) in &app.spec.components {
+            self.http_links.extend(component.http_links().map(|(_, to)| (name.clone(), to)));
+        }
         for (name, _, route) in app.routes() {
             self.redirect_hosts.extend(route.redirect.as_deref().and_then(Url::parse).map(|url| url.host.to_lowercase()));
             self.acme_hosts.extend(route.orders_certificate().then(|| route.host.clone()));

@@ -80,6 +80,11 @@ impl AppRecord {
         self.serving.filter(|_| !self.is_deleting)
     }
 
+    /// Whether `placement` would answer calls over links. That outlasts the routes of a deleted app, because its callers stop first.
+    pub fn serves_links(&self, placement: &Placement) -> bool {
+        placement.should_run() && self.serving == Some(placement.revision)
+    }
+
     /// Desired instances on each worker, of the components without a scale.
     pub fn desired_per_node(&self) -> u64 {
         let per_node = self.replicas.iter().filter(|(name, _)| !self.scale.contains_key(*name));

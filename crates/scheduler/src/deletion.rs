@@ -1,0 +1,78 @@
+//! The order of a deletion: a deleted component runs until the deleted components that link to it have stopped.
+//!
+//! Their open requests and their shutdown code may still call it. Components that link to each other stop together.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::id::{AppId, ComponentId};
+use state::{AppFeature, AppRecord, State, command::PlacementPhase};
+
+use crate::observed_state::ObservedState;
+
+/// The direct callers of each target.
+struct Links<T>(BTreeMap<T, BTreeSet<T>>);
+
+impl<T: Ord> Links<T> {
+    fn new(callers_and_targets: impl IntoIterator<Item = (T, T)>) -> Self {
+        let mut links: BTreeMap<T, BTreeSet<T>> = BTreeMap::new();
+        for (caller, target) in callers_and_targets {
+            links.entry(target).or_default().insert(caller);
+        }
+        Self(links)
+    }
+
+    /// `target`, and all that call it directly or through others.
+    fn reaching<'a>(&'a self, target: &'a T) -> BTreeSet<&'a T> {
+        let (mut found, mut open) = (BTreeSet::from([target]), vec![target]);
+        while let Some(next) = open.pop() {
+            open.extend(self.0.get(next).into_iter().flatten().filter(|caller| found.insert(caller)));
+        }
+        found
+    }
+
+    fn has_caller_outside_cycle(&self, target: &T) -> bool {
+        self.reaching(target).into_iter().any(|caller| !self.reaching(caller).contains(target))
+    }
+}
+
+/// The components of the deleted `app` that keep running for now. Callers on silent nodes are not waited for.
+pub(crate) fn still_called(state: &State, observed: &ObservedState, app: &AppRecord) -> BTreeSet<ComponentId> {
+    let deleted = state.apps_with(AppFeature::Deleting).filter(|other| other.id.namespace == app.id.namespace);
+    let live = deleted.flat_map(|other| state.placements_of(&other.id)).filter(|placement| {
+        !observed.silent.contains(&placement.node)
+            && !matches!(observed.phase(placement), PlacementPhase::Stopped | PlacementPhase::Failed { .. })
+    });
+    let callers: BTreeSet<_> = live.map(|placement| (&placement.instance.component, placement.revision)).collect();
+    let links = Links::new(callers.into_iter().flat_map(|(caller, number)| {
+        let links = state.revision(&caller.app, number).into_iter().flat_map(|revision| revision.frozen.http_links());
+        links.filter(|(name, _)| *name == caller.component).map(|(_, to)| (caller.clone(), to.of(&caller.app)))
+    }));
+    links.0.keys().filter(|target| target.app == app.id && links.has_caller_outside_cycle(target)).cloned().collect()
+}
+
+/// Sorts `apps` so that each comes before the apps that it links to. An app waits only for callers that are deleted already.
+pub fn sort_callers_first(state: &State, apps: &mut [AppId]) {
+    let records = apps.iter().filter_map(|id| state.app(id));
+    let revisions = records.flat_map(|record| record.reachable_revisions().filter_map(|number| state.revision(&record.id, number)));
+    let links = Links::new(
+        revisions.flat_map(|revision| revision.frozen.http_links().iter().map(|(_, to)| (revision.app.clone(), to.of(&revision.app).app))),
+    );
+    apps.sort_by_cached_key(|app| links.reaching(app).len());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_target_waits_for_the_callers_that_it_does_not_call() {
+        // `ab` is a link from `a` to `b`.
+        for (links, waiting) in
+            [("", ""), ("aa", ""), ("ab bc", "bc"), ("ab ba", ""), ("ab ba bc", "c"), ("ca ab ba", "ab"), ("ab bb", "b")]
+        {
+            let parsed = Links::new(links.split_whitespace().map(|link| (&link[..1], &link[1..])));
+            let found: String = ["a", "b", "c"].into_iter().filter(|target| parsed.has_caller_outside_cycle(target)).collect();
+            assert_eq!(found, waiting, "{links}");
+        }
+    }
+}
