@@ -1,13 +1,17 @@
-//! What `shoal doctor` reports about the cluster: exposed revisions from before the upgrade, unreadable revisions, and old nodes.
+//! What `shoal doctor` reports about the cluster: exposed revisions from before the upgrade, unreadable revisions, certificates,
+//! and old nodes.
 
-use api::v1::Finding;
+use std::collections::BTreeSet;
+
+use api::{time::Time, v1::Finding};
 use model::{
-    app::App,
+    app::{App, RouteTls},
+    id::{ObjectId, Timestamp},
     manifest,
     routing::{privacy::Privacy, trigger_paths},
 };
 use state::{
-    AppFeature, AppRecord, Revision, State,
+    AppFeature, AppRecord, Revision, SecretRecord, State,
     command::{OLDEST_PEER_SCHEMA, PRIVATE_BY_DEFAULT_SCHEMA},
 };
 
@@ -35,6 +39,33 @@ pub fn all(state: &State, parsed: ParseRevision<'_>, gateways: &Gateways) -> Vec
     });
     let paused = pause(state).map(|problem| Finding { subject: "cluster".to_owned(), message: problem.message, help: problem.help });
     paused.into_iter().chain(of_apps).chain(of_nodes).chain(open_gateways(state, parsed)).collect()
+}
+
+/// The routed hosts whose certificate has expired, or whose first order has failed.
+pub fn certificates(
+    state: &State,
+    parsed: ParseRevision<'_>,
+    expiry: impl Fn(&SecretRecord) -> Option<Time>,
+    now: Timestamp,
+) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for app in state.apps().filter_map(|record| parsed(state.revision(&record.id, record.routed_revision()?)?)) {
+        let mut hosts = BTreeSet::new();
+        for (host, tls) in app.routes().filter_map(|(.., route)| Some((&route.host, route.tls.as_ref()?))) {
+            let secret = match tls {
+                RouteTls::Auto => acme::serving_secret(state, &app.id(), host),
+                RouteTls::Secret(tls) => Some(ObjectId { namespace: app.metadata.namespace.clone(), name: tls.secret.clone() }),
+            };
+            let message = match secret.and_then(|id| expiry(state.secret(&id)?)) {
+                Some(end) if end.0 <= now => format!("the certificate of {host} expired at {end}"),
+                None if state.acme_failure(host).is_some() => format!("{host} has no certificate, because its order has failed"),
+                _ => continue,
+            };
+            let help = format!("see the cause and the remedy with   shoal why https://{host}/");
+            found.extend(hosts.insert(host).then(|| Finding { subject: format!("app {}", app.id()), message, help }));
+        }
+    }
+    found
 }
 
 /// The nodes of the previous release, if they pass on requests that an applied app keeps private.
@@ -102,7 +133,6 @@ fn exposures(state: &State, gateways: &Gateways, revision: &Revision, app: &App)
 mod tests {
     use std::sync::Arc;
 
-    use model::id::Timestamp;
     use state::{
         FOUNDER,
         command::{Change, CommandV1, Deploy, NodeFacts, SCHEMA, UpdateNode},

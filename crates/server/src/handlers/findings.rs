@@ -33,6 +33,9 @@ pub(crate) async fn list(
         without_https: https_support::node_without_https(&context, &state).await.filter(|_| context.settings.orders_certificates),
     };
     let mut items = findings::all(&state, &|revision| context.apps.get(revision), &gateways);
+    let view = context.state_view();
+    let expiry = |secret: &_| (view.certificate)(secret).map(|certificate| certificate.expires_at);
+    items.extend(findings::certificates(&state, &|revision| context.apps.get(revision), expiry, view.now));
     items.extend(private_sites::findings(&context, &state).await);
     items.extend(unchecked_django(&context, &state).await);
     Ok(JsonResponse(List { resource_version: state.index(), items, next: None }))

@@ -248,3 +248,17 @@ fn reads_hosts_and_expiry_of_tls_secrets() {
     assert_eq!((facts.hosts.as_slice(), time(facts.not_after)), (["shop.test".to_owned()].as_slice(), ENDS.into()));
     assert_eq!(read("default/text"), None);
 }
+
+#[test]
+fn an_expired_certificate_is_a_finding_once_for_each_host() {
+    let mut world = Fixture::new();
+    let routes = "{host: a.test, tls: {secret: web}}, {host: a.test, path: /b, tls: {secret: web}}, {host: c.test, tls: auto}";
+    world.write(&[&secret("web", &["a.test"]), &app(routes)]);
+    crate::views::fixture::apply_plan(&mut world.state);
+    let messages_at = |now| {
+        let expiry = |record: &_| certificate_view(&world.key, record).map(|certificate| certificate.expires_at);
+        Vec::from_iter(crate::views::findings::certificates(&world.state, &parsed, expiry, now).into_iter().map(|one| one.message))
+    };
+    assert_eq!(messages_at(world.now), [""; 0]);
+    assert_eq!(messages_at(Timestamp(u64::MAX)), ["the certificate of a.test expired at 2100-01-01T00:00:00.000Z"]);
+}
