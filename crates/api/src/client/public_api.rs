@@ -27,9 +27,10 @@ use crate::{
     limits::{CALL_MAX, JSON_BYTES_MAX},
     time::Time,
     v1::{
-        AppView, ApplyAnswer, ApplyRequest, DataCheck, DeleteAnswer, ErrorDetail, EventQuery, EventView, List, LogEntry, LogQuery,
-        ObjectAnswer, PlanAnswer, PlanRequest, Principal, ProfileQuery, ProfileView, ReadyView, RevisionView, ScaleRequest, SteerRequest,
-        Steered, TopQuery, TopView, TriggerRequest, TriggerView, Triggered, UndoRequest, VersionView, WatchEvent, WhyAnswer, WhyQuery,
+        AppView, ApplyAnswer, ApplyRequest, DataCheck, DeleteAnswer, DeletionPlan, DeletionPlanRequest, ErrorDetail, EventQuery, EventView,
+        List, LogEntry, LogQuery, ObjectAnswer, PlanAnswer, PlanRequest, Principal, ProfileQuery, ProfileView, ReadyView, RevisionView,
+        ScaleRequest, SteerRequest, Steered, TopQuery, TopView, TriggerRequest, TriggerView, Triggered, UndoRequest, VersionView,
+        WatchEvent, WhyAnswer, WhyQuery,
     },
 };
 
@@ -175,6 +176,11 @@ impl Client {
     /// Previews an apply.
     pub async fn plan(&self, request: &PlanRequest) -> Result<PlanAnswer, ClientError> {
         self.post("/v1/plan", request).await
+    }
+
+    /// Previews the deletion of several apps.
+    pub async fn plan_deletion(&self, request: &DeletionPlanRequest) -> Result<DeletionPlan, ClientError> {
+        self.post("/v1/plan/deletion", request).await
     }
 
     /// Applies documents.

@@ -136,6 +136,34 @@ pub struct ScaleRequest {
     pub by: String,
 }
 
+/// `POST /v1/plan/deletion`. Writes nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct DeletionPlanRequest {
+    /// The Apps and Jobs that are to be deleted together.
+    #[schema(value_type = Vec<String>)]
+    pub apps: Vec<AppId>,
+}
+
+/// How to delete several apps, and what that does to the others.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DeletionPlan {
+    /// In the order in which to delete them: callers first, so that their links work until they have stopped.
+    pub apps: Vec<PlannedDeletion>,
+}
+
+/// One app of a deletion.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PlannedDeletion {
+    /// The app.
+    #[schema(value_type = String)]
+    pub app: AppId,
+    /// The protections that the remaining routes of its hosts lose.
+    pub effects: Vec<super::Effect>,
+}
+
 /// The result of a delete. The app exists until its last instance has stopped.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]

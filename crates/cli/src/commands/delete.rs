@@ -1,9 +1,13 @@
 //! `shoal delete`: deletes apps, configs, secrets, stores, queues, volumes and namespaces, and waits until the apps are gone, so that
 //! their names can be used again.
 
-use std::{collections::BTreeMap, path::Path, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    time::Duration,
+};
 
-use api::v1::{DeleteAnswer, DeleteStoreQuery};
+use api::v1::{DeleteAnswer, DeleteStoreQuery, DeletionPlanRequest, PlannedDeletion};
 use clap::Args;
 use model::{
     app::{App, Metadata},
@@ -24,9 +28,10 @@ use crate::{
     },
     output::{
         age::{self, parse_span},
+        plan_text,
         views::TableShape,
     },
-    rollout_watch,
+    previous_release, rollout_watch,
     session::Session,
     terminal::Terminal,
 };
@@ -74,7 +79,7 @@ pub async fn run(args: DeleteArgs, session: &Session) -> Outcome {
 
 /// Deletes apps first, because the other objects may be in use by them. A missing object does not keep the others from
 /// being deleted.
-async fn delete(targets: Vec<DeleteTarget>, required: MustExist, args: DeleteArgs, session: &Session) -> Outcome {
+async fn delete(mut targets: Vec<DeleteTarget>, required: MustExist, args: DeleteArgs, session: &Session) -> Outcome {
     let terminal = &session.terminal;
     let list = targets.iter().map(DeleteTarget::display_name).collect::<Vec<_>>().join(", ");
     let everything = if targets.iter().all(|one| matches!(one, DeleteTarget::App(_))) {
@@ -91,6 +96,7 @@ async fn delete(targets: Vec<DeleteTarget>, required: MustExist, args: DeleteArg
     let jobs = announce_open_runs(&targets, &args, session).await?;
     let name = |app: &AppId| format!("{}/{app}", if jobs.contains(app) { "job" } else { "app" });
     let is_announced = announce_data_loss(&targets, &args, session).await?;
+    follow_plan(&mut targets, &args, session).await?;
     require_confirmation(terminal, args.yes, &format!("{list} {are} not deleted"), &format!("Delete {list} with all {everything}?"))?;
     let (apps, objects): (Vec<_>, Vec<_>) = targets.iter().partition(|one| matches!(one, DeleteTarget::App(_)));
     let mut results = DeleteResults { total: targets.len(), required, not_found: Vec::new(), exit: Exit::Done };
@@ -131,6 +137,29 @@ async fn delete(targets: Vec<DeleteTarget>, required: MustExist, args: DeleteArg
         terminal.hint(format!("next: {}", wait_command(app, session)));
     }
     Ok(exit)
+}
+
+/// The order in which to delete `apps`, with what the remaining apps lose. A server of 0.5 does not know.
+pub(super) async fn plan(apps: Vec<AppId>, session: &Session) -> Result<Vec<PlannedDeletion>, Failure> {
+    if apps.is_empty() {
+        return Ok(Vec::new());
+    }
+    match session.client().await?.plan_deletion(&DeletionPlanRequest { apps }).await {
+        Ok(plan) => Ok(plan.apps),
+        Err(_) if previous_release::server(session).await.is_some() => Ok(Vec::new()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Puts callers first, and says which protections the remaining apps lose.
+async fn follow_plan(targets: &mut [DeleteTarget], args: &DeleteArgs, session: &Session) -> Result<(), Failure> {
+    let terminal = &session.terminal;
+    let apps = targets.iter().filter_map(DeleteTarget::app).cloned().collect();
+    let planned = announce::look_up(plan(apps, session), args.yes, terminal).await?;
+    targets.sort_by_cached_key(|target| planned.iter().position(|one| Some(&one.app) == target.app()));
+    let effects: BTreeSet<_> = planned.iter().flat_map(|one| &one.effects).collect();
+    effects.into_iter().for_each(|effect| terminal.eprint(plan_text::effect(effect, terminal.err_color)));
+    Ok(())
 }
 
 /// Says which runs are cancelled, and returns the targets that are Jobs.
@@ -307,6 +336,13 @@ impl DeleteTarget {
             Document::Namespace(_) => Kind::Namespace,
         };
         Some(Self::Object(kind, ObjectId { namespace, name }))
+    }
+
+    fn app(&self) -> Option<&AppId> {
+        match self {
+            Self::App(app) => Some(app),
+            Self::Object(..) => None,
+        }
     }
 
     fn display_name(&self) -> String {

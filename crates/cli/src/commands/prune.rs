@@ -2,13 +2,14 @@
 
 use std::{collections::BTreeSet, path::Path, time::Duration};
 
-use api::v1::AppView;
+use api::v1::{AppView, Effect};
 use clap::Args;
 use model::{
     app::App,
     id::{AppId, Name},
     links::Links,
     manifest::Document,
+    routing::protection::Protection,
     selector::Selector,
 };
 use serde::{Deserialize as _, Serialize};
@@ -113,6 +114,9 @@ impl PruneArgs {
             }
         }
         spare_callees(&mut leftovers, callers, session);
+        if confirmed.is_some() {
+            spare_certificate_owners(&mut leftovers, session).await?;
+        }
         Ok(leftovers)
     }
 }
@@ -182,6 +186,21 @@ fn spare_callees(leftovers: &mut Vec<Leftover>, mut callers: Vec<(AppId, BTreeSe
             spared.stays(&format!("{caller} links to it"), session);
             callers.push((spared.app, spared.callees));
         }
+    }
+}
+
+/// An app stays while a route that stays has HTTPS only through it.
+async fn spare_certificate_owners(leftovers: &mut Vec<Leftover>, session: &Session) -> Result<(), Failure> {
+    let ends_https = |effect: &&Effect| matches!(effect, Effect::ProtectionRemoved { field, .. } if field == Protection::Tls.field());
+    loop {
+        let planned = delete::plan(leftovers.iter().map(|leftover| leftover.app.clone()).collect(), session).await?;
+        let Some((app, effect)) = planned.iter().find_map(|one| Some((&one.app, one.effects.iter().find(ends_https)?))) else {
+            return Ok(());
+        };
+        let Some(position) = leftovers.iter().position(|leftover| leftover.app == *app) else { return Ok(()) };
+        let spared = leftovers.remove(position);
+        spared.stays(&format!("without it, {effect}; add that field to the route, or use `shoal delete`"), session);
+        spare_callees(leftovers, vec![(spared.app, spared.callees)], session);
     }
 }
 

@@ -9,6 +9,7 @@ pub mod change_set;
 pub mod conflict_retry;
 mod connection_bounds;
 pub mod data_changes;
+pub mod deletion;
 pub mod documents;
 pub mod effects;
 pub mod endpoint_policy;

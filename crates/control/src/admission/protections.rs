@@ -98,7 +98,10 @@ pub(crate) fn may_share_host(app: &App, revision: &Revision) -> bool {
 pub fn of_routes(before: &State, after: &State, apps: &[AppId]) -> Vec<Effect> {
     let routed = |id: &AppId| before.revision(id, before.app(id)?.routed_revision()?);
     let serving: Vec<&Revision> = apps.iter().filter_map(routed).collect();
-    let mut effects = between_apps(before, after, apps);
+    let is_changed = |id: &&AppId| before.app(id).map(|record| record.version) != after.app(id).map(|record| record.version);
+    let changed: BTreeSet<&AppId> = apps.iter().filter(is_changed).collect();
+    let new: Vec<App> = changed.iter().filter_map(|id| after.revision(id, after.app(id)?.wanted)?.frozen.app()).collect();
+    let mut effects: BTreeSet<Effect> = between_apps(before, &changed, &new).into_iter().map(|(_, effect)| effect).collect();
     for record in apps.iter().filter_map(|id| after.app(id)).filter(|new| before.app(&new.id).is_none_or(|old| old.version != new.version))
     {
         let Some((wanted, app)) = after.revision(&record.id, record.wanted).and_then(|one| Some((one, one.frozen.app()?))) else {
@@ -165,14 +168,12 @@ pub fn of_abort(state: &State, id: &AppId) -> Vec<Effect> {
     effects.into_iter().collect()
 }
 
-/// The requests that lose a protection because they move between `apps` and the other apps of their namespaces.
-fn between_apps(before: &State, after: &State, apps: &[AppId]) -> BTreeSet<Effect> {
-    let is_changed = |id: &&AppId| before.app(id).map(|record| record.version) != after.app(id).map(|record| record.version);
-    let changed: BTreeSet<&AppId> = apps.iter().filter(is_changed).collect();
+/// The requests that lose a protection because they move between the `changed` apps, which become `new`, and the other apps of their
+/// namespaces. Each effect has its host.
+pub(super) fn between_apps(before: &State, changed: &BTreeSet<&AppId>, new: &[App]) -> BTreeSet<(String, Effect)> {
     let old: Vec<App> = changed.iter().filter_map(|id| before.revision(id, before.app(id)?.routed_revision()?)?.frozen.app()).collect();
-    let new: Vec<App> = changed.iter().filter_map(|id| after.revision(id, after.app(id)?.wanted)?.frozen.app()).collect();
     let hosts: BTreeSet<(&Name, &str)> =
-        old.iter().chain(&new).flat_map(|app| app.routes().map(|(.., route)| (&app.metadata.namespace, route.host.as_str()))).collect();
+        old.iter().chain(new).flat_map(|app| app.routes().map(|(.., route)| (&app.metadata.namespace, route.host.as_str()))).collect();
     if hosts.is_empty() {
         return BTreeSet::new();
     }
@@ -187,14 +188,14 @@ fn between_apps(before: &State, after: &State, apps: &[AppId]) -> BTreeSet<Effec
         .filter_map(|one| one.frozen.app())
         .collect();
     let shared: BTreeSet<&str> = neighbors.iter().flat_map(App::routes).map(|(.., route)| route.host.as_str()).collect();
-    let [earlier, later] = [&old, &new].map(|apps| {
+    let [earlier, later] = [&old, new].map(|apps| {
         let routes = apps.iter().chain(&neighbors).flat_map(App::routes).map(|(.., route)| route);
         routes.filter(|route| shared.contains(route.host.as_str())).collect::<Vec<_>>()
     });
     let lost = Protection::ALL.into_iter().flat_map(|one| protection::lost_among(one, &earlier, &later).map(move |route| (one, route)));
     let mut lost: Vec<(&str, &Route)> = lost.map(|(protection, route)| (protection.field(), route)).collect();
     // A certificate serves every route of its host.
-    let [had, has] = [&old, &new].map(|apps| {
+    let [had, has] = [&old, new].map(|apps| {
         let routes = apps.iter().chain(&neighbors).flat_map(App::routes).filter(|(.., route)| route.tls.is_some());
         routes.map(|(.., route)| &route.host).collect::<BTreeSet<_>>()
     });
@@ -211,7 +212,7 @@ fn between_apps(before: &State, after: &State, apps: &[AppId]) -> BTreeSet<Effec
             }
         }
     }
-    lost.into_iter().map(|(field, route)| removed(format!("the route {}{}", route.host, route.path), field)).collect()
+    lost.into_iter().map(|(field, route)| (route.host.clone(), removed(format!("the route {}{}", route.host, route.path), field))).collect()
 }
 
 /// The routes of `app` that may answer fewer clients once its exemption has ended.

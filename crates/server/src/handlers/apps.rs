@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use api::v1::{
-    AppView, DataCheck, DeleteAnswer, List, ObjectAnswer, RevisionView, RolloutAction, ScaleRequest, SteerRequest, Steered, UndoRequest,
-    WatchEvent,
+    AppView, DataCheck, DeleteAnswer, DeletionPlan, DeletionPlanRequest, List, ObjectAnswer, RevisionView, RolloutAction, ScaleRequest,
+    SteerRequest, Steered, UndoRequest, WatchEvent,
 };
 use axum::{Extension, extract::State, http::HeaderMap, response::Response};
 use control::admission::{
@@ -159,6 +159,15 @@ pub(crate) async fn delete(
     let instances = state.placements_of(&app).count();
     let linked_from = links::incoming_links(&state, &|revision| context.apps.get(revision), &app).into_keys().collect();
     Ok(JsonResponse(DeleteAnswer { index: written.index, app, instances, linked_from, warnings }))
+}
+
+pub(crate) async fn plan_deletion(
+    State(context): State<Arc<ServerContext>>,
+    Extension(caller): Extension<Caller>,
+    Json(DeletionPlanRequest { apps }): Json<DeletionPlanRequest>,
+) -> Result<JsonResponse<DeletionPlan>, ApiError> {
+    apps.iter().try_for_each(|app| principal::check_namespace(&caller.principal, &app.namespace))?;
+    Ok(JsonResponse(control::admission::deletion::plan(&context.state(), apps)))
 }
 
 pub(crate) async fn revisions(

@@ -148,6 +148,10 @@ fn write_endpoints() -> Vec<Endpoint> {
             .summary("Preview an apply")
             .request(Json(shape::<v1::PlanRequest>()))
             .response(Json(shape::<v1::PlanAnswer>())),
+        endpoint(Method::POST, "/v1/plan/deletion", VIEWER, Read, State, apps::plan_deletion)
+            .summary("Preview the deletion of apps")
+            .request(Json(shape::<v1::DeletionPlanRequest>()))
+            .response(Json(shape::<v1::DeletionPlan>())),
         endpoint(Method::POST, "/v1/apply", DEPLOYER, Write, State, apply::apply)
             .summary("Apply documents: all of them or none")
             .query(shape::<v1::DataCheck>())

@@ -22,7 +22,7 @@ enum AuditTrail {
 }
 
 /// Every endpoint that is not a plain read.
-const AUDITED: [(&str, &str, AuditTrail); 51] = [
+const AUDITED: [(&str, &str, AuditTrail); 52] = [
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/output", AuditTrail::Nothing("it is a read with a body")),
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/detach", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/runs", AuditTrail::Change),
@@ -34,6 +34,7 @@ const AUDITED: [(&str, &str, AuditTrail); 51] = [
     ("POST", "/v1/namespaces/{namespace}/apps/{app}/scale", AuditTrail::Change),
     ("PUT", "/v1/artifacts/{digest}", AuditTrail::Nothing("an artifact has no effect without an apply, which has an entry")),
     ("POST", "/v1/plan", AuditTrail::Nothing("it is a read with a body")),
+    ("POST", "/v1/plan/deletion", AuditTrail::Nothing("it is a read with a body")),
     ("POST", "/v1/apply", AuditTrail::Change),
     ("POST", "/v1/members/{name}/promote", AuditTrail::Intent),
     ("POST", "/v1/members/{name}/demote", AuditTrail::Intent),

@@ -233,3 +233,24 @@ async fn only_requests_that_need_a_secret_wait_for_the_server_of_a_restarted_nod
     };
     assert_eq!(tokio::join!(with_key(KEY), with_key("wrong"), over_tls, public), (200, 401, Some(200), 200));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prune_keeps_the_certificate_of_a_shared_host_and_delete_names_its_loss() {
+    let (authority, node) = (Authority::new(), server().await);
+    let labelled = |name: &str, route: &str| app(route).replace("{name: hello}", &format!("{{name: {name}, labels: {{repo: shop}}}}"));
+    let owner = labelled("owner", "{host: hello.localhost, tls: {secret: web}}");
+    let (api, other) = (labelled("api", "{host: hello.localhost, path: /api}"), labelled("other", "{host: other.localhost}"));
+    let certificate = secret("web", &authority.issue(&["hello.localhost"], 2100));
+    run(&node, "apply", &format!("{certificate}---\n{owner}---\n{api}---\n{other}")).expect(0);
+
+    let loss = "the route hello.localhost/api loses the protection of `tls`";
+    let pruned = node.run(&format!("apply -f {} --prune -l repo=shop --yes", node.write("api.yaml", &api).display())).expect(0);
+    assert!(pruned.err.contains(&format!("app owner is not pruned: without it, {loss}")), "{pruned:?}");
+    assert!(pruned.out.contains("app/other deleted"), "{pruned:?}");
+    connect(&node.https, "hello.localhost", &authority.client(&[])).await.expect("the host keeps its certificate");
+
+    let unconfirmed = node.run("delete app owner");
+    assert!(unconfirmed.code != 0 && unconfirmed.err.contains(loss), "{unconfirmed:?}");
+    let both = node.run("delete app owner api --yes").expect(0);
+    assert!(!both.err.contains("loses"), "{both:?}");
+}

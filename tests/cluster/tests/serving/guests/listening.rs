@@ -159,6 +159,27 @@ async fn shutdown_code_writes_to_its_volume_in_a_release_and_when_its_node_stops
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn shutdown_code_reaches_a_component_that_is_deleted_with_it() {
+    let cluster = Cluster::start(1, 1).await;
+    let server = &cluster.nodes[0];
+    let on = |node: &str| format!("{ONE_PROCESS}, placement: {{nodeSelector: {{node: {node}}}}}");
+    let caller =
+        |to: &str, node| component(&format!("{}, env: {{FAREWELL: db.internal}}, links: {{http: {{db: {{to: {to}}}}}}}", on(node)));
+    let target = component(&format!("{}, routes: [{{host: {HOST}}}], volume: {{to: files, paths: {{data: /data}}}}", on("node-b")));
+    let alone = app(&format!("components: {{db: {target}}}"));
+    let front = app(&format!("components: {{front: {}}}", caller("web/db", "node-a"))).replace("name: web", "name: front");
+    let together = app(&format!("components: {{db: {target}, front: {}}}", caller("db", "node-b")));
+    let read = || async { Some(send(server, "GET", "/read/farewell", "").await).filter(|answer| answer.status == 200) };
+    for (manifests, names) in [(together, "web"), (format!("{alone}---\n{front}"), "web front")] {
+        server.apply_with_permissions(&format!("{}---\n{manifests}", volume::volume(""))).expect(0);
+        eventually("the route", || async { (send(server, "PUT", "/write/farewell", "running").await.status == 200).then_some(()) }).await;
+        server.run(&format!("delete app {names} --yes")).expect(0);
+        server.apply_with_permissions(&alone).expect(0);
+        assert_eq!(eventually("the Volume", read).await.body, "bye", "{names}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_blocking_server_in_c_serves_and_learns_of_its_end() {
     let (project, _turn) = parity::copy_of("tests/c-server");
     rust::build(Command::new(binary()).args(["componentize", "."]), &project).expect(0);
