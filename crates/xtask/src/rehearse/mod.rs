@@ -61,6 +61,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let task = if plays(scenes::JOB) || plays(scenes::OUTAGES) { guests::build_named(root, &["task"])?.pop() } else { None };
     let files = if plays(scenes::VOLUME) || plays(scenes::VOLUME_REWRITES) { guests::build_named(root, &["files"])?.pop() } else { None };
     let drones = if plays(scenes::REGIONS) { guests::build_named(root, &scenes::regions::GUESTS)? } else { Vec::new() };
+    let has_samples = plays(scenes::LISTENING) || plays(scenes::DEPENDENCY);
+    let samples = if has_samples { guests::build_named(root, &scenes::programs::GUESTS)? } else { Vec::new() };
     let component = guests::build_language(root, "shop")?;
     let programs = programs(root, &options, plays(scenes::UPGRADE))?;
     let parent = process::target_directory(root).join("rehearsals");
@@ -76,6 +78,9 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<()> {
     stage.copy_shop(&root.join("sample-apps/shop"), &component)?;
     for (name, built) in [(CHAT_COMPONENT, chat), (TASK_COMPONENT, task), (FILES_COMPONENT, files)] {
         built.iter().try_for_each(|built| stage.laptop.write(name, fs::read(built)?))?;
+    }
+    for (name, built) in scenes::programs::GUESTS.iter().zip(samples) {
+        stage.laptop.write(&format!("{name}.wasm"), fs::read(built)?)?;
     }
     if plays(scenes::CERTIFICATES) {
         stage.trust_pebble()?;

@@ -209,7 +209,7 @@ pub(super) fn watch(stage: &Stage, look: impl Fn(&str) -> Result<()> + Sync, wor
 }
 
 /// Fails unless every gateway answers `GET /` with `expected`.
-fn expect_status(stage: &Stage, host: &str, headers: &[(&str, &str)], expected: u16) -> Result<()> {
+pub(super) fn expect_status(stage: &Stage, host: &str, headers: &[(&str, &str)], expected: u16) -> Result<()> {
     for server in &stage.servers {
         let Answer { status, body, .. } = get(&server.gateway(), host, "/", headers)?;
         ensure!(status == expected, "{} answers {host} with {status} instead of {expected}: {body:.200}", server.name);
@@ -217,20 +217,20 @@ fn expect_status(stage: &Stage, host: &str, headers: &[(&str, &str)], expected: 
     Ok(())
 }
 
-fn get(gateway: &str, host: &str, path: &str, headers: &[(&str, &str)]) -> Result<Answer> {
+pub(super) fn get(gateway: &str, host: &str, path: &str, headers: &[(&str, &str)]) -> Result<Answer> {
     Connection::open_with_timeout(gateway, TIMEOUT)?.get_with(host, path, headers)
 }
 
-fn gateways(stage: &Stage) -> Vec<String> {
+pub(super) fn gateways(stage: &Stage) -> Vec<String> {
     stage.servers.iter().map(Machine::gateway).collect()
 }
 
-fn delete(stage: &Stage, app: &str) -> Result<()> {
+pub(super) fn delete(stage: &Stage, app: &str) -> Result<()> {
     stage.laptop.run(&format!("delete app {app} --yes")).map(drop)
 }
 
 /// An app with one component, whose other `fields` have commas between them. Its watch is short, so that a scene outlasts the standby.
-fn app(name: &str, source: &str, fields: &str) -> String {
+pub(super) fn app(name: &str, source: &str, fields: &str) -> String {
     format!(
         "apiVersion: shoal.dev/v1
 kind: App

@@ -13,6 +13,7 @@ mod machines;
 mod mixed_versions;
 mod outages;
 mod placement;
+pub mod programs;
 pub mod regions;
 mod registry;
 mod releases;
@@ -66,8 +67,10 @@ const MIXED_VERSIONS: &str = "mixed-versions";
 
 /// These need preparation before the machines start.
 pub const CERTIFICATES: &str = "certificates";
+pub const DEPENDENCY: &str = "dependency";
 pub const HELPDESK: &str = "helpdesk";
 pub const JOB: &str = "job";
+pub const LISTENING: &str = "listening";
 pub const OUTAGES: &str = "outages";
 pub const POSTGRESQL: &str = "postgresql";
 pub const REGIONS: &str = "regions";
@@ -99,6 +102,13 @@ const SCENES: &[Scene] = &[
         &[Gateways],
     ),
     repeatable(WEBSOCKETS, "users chat through a release and its undoing", edge::websockets, &[Gateways]),
+    repeatable(LISTENING, "a server with WebSockets is released twice", programs::listening, &[Gateways]),
+    repeatable(
+        DEPENDENCY,
+        "a component behind a middleware gets a new dependency, and the old one again",
+        programs::dependency,
+        &[Gateways],
+    ),
     script(UPSTREAM, "gunicorn goes behind the cluster, /api moves to Wasm by a canary and back, and a target stops", upstream::play),
     repeatable("cron", "an idle component in JavaScript is called on the minute, and by hand", cron::play, &[]),
     repeatable(JOB, "a migration fails and is fixed, and 600 tasks run through a drain", job::play, &[Machine]),
