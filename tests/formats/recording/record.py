@@ -168,6 +168,9 @@ def further_messages() -> None:
         request("http", method, path, "notes")
     request("http", "POST", "/orders", "orders", "again 0 503 1")
     request("http", "GET", "/orders", "orders")
+    apply("guarded.yaml", front="other.localhost", page="first", routes="{host: guarded.localhost}")
+    for page in ["first", "second"]:
+        apply("guarded.yaml", front="guarded.localhost", page=page, routes="")
     shoal("scale embedded/consumer=1")
     shoal("queue retry embedded/dead")
     shoal("queue retry failures-embedded/orders")
@@ -221,7 +224,7 @@ def database() -> Iterator[None]:
 def apply(file: str, **values: str) -> None:
     Path("applied.yaml").write_text(string.Template(Path(file).read_text()).substitute(values))
     shoal("plan -f applied.yaml", code=2)
-    shoal("apply -f applied.yaml")
+    shoal("apply -f applied.yaml --accept-permissions")
 
 
 def shoal(line: str, text: str = "", code: int = 0) -> str:
