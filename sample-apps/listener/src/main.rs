@@ -42,10 +42,10 @@ fn main() -> io::Result<()> {
 
 fn shut_down() -> io::Result<()> {
     let _ = fs::write("/data/stopped", "stopped");
-    if let Ok(host) = std::env::var("FAREWELL") {
+    if let Some((host, path)) = env::var("FAREWELL").unwrap_or_default().split_once('/') {
         thread::sleep(Duration::from_millis(500));
-        let mut link = std::net::TcpStream::connect((host.as_str(), 80))?;
-        write!(link, "PUT /write/farewell HTTP/1.1\r\nHost: {host}\r\nContent-Length: 3\r\nConnection: close\r\n\r\nbye")?;
+        let mut link = TcpStream::connect((host, 80))?;
+        write!(link, "PUT /{path} HTTP/1.1\r\nHost: {host}\r\nContent-Length: 3\r\nConnection: close\r\n\r\nbye")?;
         link.read_exact(&mut [0; 12])?;
     }
     println!("stopped after {} requests", REQUESTS.load(Relaxed));

@@ -132,6 +132,8 @@ fn upstreams(state: &State, app: &AppId, numbers: &BTreeSet<RevisionNumber>) -> 
 
 fn release(state: &State, record: &AppRecord, serving: &[AssignedRoute], sources: &impl AssignmentSources) -> Option<AssignedRelease> {
     let (release, old) = match FailedAuth::of(state, record, |revision| sources.app(revision)) {
+        // The open requests of a release keep the links of its revision.
+        _ if record.is_deleting => (None, record.serving.filter(|serving| *serving != record.wanted)?),
         // Gateways then treat the failed revision like one that is not ready yet.
         Some(FailedAuth::Holds) => (None, record.serving?),
         Some(FailedAuth::Lifted) | None => (record.release.as_deref(), record.fallback()?),
@@ -143,7 +145,7 @@ fn release(state: &State, record: &AppRecord, serving: &[AssignedRoute], sources
         Stage::Trial => (Split::Trial, new.number),
         Stage::Step(number) => (Split::Weight(spec.effective_steps().get(number as usize)?.weight), new.number),
         Stage::Watch { standby } => (Split::Watch, standby),
-        Stage::Preparing | Stage::Ungated if is_needed_early(new, state.revision(&record.id, old)?, sources) => {
+        Stage::Preparing | Stage::Ungated if record.is_deleting || is_needed_early(new, state.revision(&record.id, old)?, sources) => {
             (Split::Weight(0), new.number)
         }
         Stage::Preparing | Stage::Ungated | Stage::Ended(_) => return None,
@@ -173,7 +175,7 @@ fn release(state: &State, record: &AppRecord, serving: &[AssignedRoute], sources
     };
     // The serving revision decides the certificate of a host if it has one. Otherwise the new revision redirects clients, and needs its own.
     let is_decided = |host: &str| serving.iter().any(|known| known.host == host && known.certificate.is_some());
-    let mut routes = routes_of(state, record, second, sources);
+    let mut routes = if record.is_deleting { Vec::new() } else { routes_of(state, record, second, sources) };
     for route in routes.iter_mut().filter(|route| split == Split::Watch || is_decided(&route.host)) {
         route.certificate = None;
     }

@@ -245,7 +245,8 @@ fn endpoints(state: &State, observed: &ObservedState, app: &AppRecord, apps: &Ap
     if app.is_deleting {
         let linkable = state.placements_of(&app.id).filter(|placement| app.serves_links(placement));
         let linkable: BTreeSet<_> = linkable.map(|placement| (&placement.instance.component, placement.revision)).collect();
-        endpoints.retain(|one| linkable.contains(&(&one.component, one.revision)));
+        // Calls to a component that has stopped for good are refused at once.
+        endpoints.iter_mut().filter(|one| !linkable.contains(&(&one.component, one.revision))).for_each(|one| one.queue_length = 0);
     }
     endpoints.sort_by(|one, other| (&one.component, one.revision).cmp(&(&other.component, other.revision)));
     endpoints
@@ -355,6 +356,7 @@ mod tests {
         world.change(Change::RemoveNode(RemoveNode { node: two, lost: true }));
         assert_eq!(world.follow(), format!("-{}", two.0));
         world.change(Change::DeleteApp(DeleteApp { app: "hello".parse().expect("an id") }));
-        assert_eq!(world.follow(), "-hello/web r2");
+        assert_eq!(world.follow(), "hello/web r2[]", "its calls no longer wait");
+        assert_eq!(world.table.whole().components[0].queue_length, 0);
     }
 }

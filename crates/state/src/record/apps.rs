@@ -82,7 +82,7 @@ impl AppRecord {
 
     /// Whether `placement` would answer calls over links. That outlasts the routes of a deleted app, because its callers stop first.
     pub fn serves_links(&self, placement: &Placement) -> bool {
-        placement.should_run() && self.serving == Some(placement.revision)
+        placement.should_run() && self.active_revisions().any(|number| number == placement.revision)
     }
 
     /// Desired instances on each worker, of the components without a scale.

@@ -330,7 +330,7 @@ fn splits_large_assignment_into_bounded_parts() {
 /// A cluster of this version with `workers` further nodes, in which `hello` has one instance on the founder.
 fn scaled_cluster(workers: u8) -> Fixture {
     let mut world = Fixture { state: fixture::founded_with(SCHEMA), ..Fixture::new() };
-    world.deploy_with("hello", "health: {http: {path: /health}}");
+    world.deploy_with("hello", "health: {http: {path: /health}}, routes: [{host: hello.test}]");
     let scale = [("web".parse().expect("a name"), ScaleV1::Fixed { instances: 1 })].into();
     world.change(Change::SetScale(SetScale { app: "hello".parse().expect("an id"), scale }));
     (0..workers).for_each(|number| fixture::join(&mut world.state, fixture::worker(&format!("w{number}"), 10 + number, SCHEMA)));

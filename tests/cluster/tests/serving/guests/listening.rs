@@ -163,14 +163,18 @@ async fn shutdown_code_reaches_a_component_that_is_deleted_with_it() {
     let cluster = Cluster::start(1, 1).await;
     let server = &cluster.nodes[0];
     let on = |node: &str| format!("{ONE_PROCESS}, placement: {{nodeSelector: {{node: {node}}}}}");
-    let caller =
-        |to: &str, node| component(&format!("{}, env: {{FAREWELL: db.internal}}, links: {{http: {{db: {{to: {to}}}}}}}", on(node)));
+    let caller = |to: &str, node| {
+        component(&format!("{}, env: {{FAREWELL: db.internal/write/farewell}}, links: {{http: {{db: {{to: {to}}}}}}}", on(node)))
+    };
     let target = component(&format!("{}, routes: [{{host: {HOST}}}], volume: {{to: files, paths: {{data: /data}}}}", on("node-b")));
     let alone = app(&format!("components: {{db: {target}}}"));
     let front = app(&format!("components: {{front: {}}}", caller("web/db", "node-a"))).replace("name: web", "name: front");
     let together = app(&format!("components: {{db: {target}, front: {}}}", caller("db", "node-b")));
+    // The two apps link to each other, and their components do not.
+    let entry = component("links: {http: {front: {to: front/front}}}");
+    let mutual = format!("{}---\n{front}", app(&format!("components: {{db: {target}, entry: {entry}}}")));
     let read = || async { Some(send(server, "GET", "/read/farewell", "").await).filter(|answer| answer.status == 200) };
-    for (manifests, names) in [(together, "web"), (format!("{alone}---\n{front}"), "web front")] {
+    for (manifests, names) in [(together, "web"), (mutual, "web front")] {
         server.apply_with_permissions(&format!("{}---\n{manifests}", volume::volume(""))).expect(0);
         eventually("the route", || async { (send(server, "PUT", "/write/farewell", "running").await.status == 200).then_some(()) }).await;
         server.run(&format!("delete app {names} --yes")).expect(0);
@@ -251,4 +255,28 @@ async fn a_burst_of_websockets_waits_for_the_autoscaler() {
     let opened = futures_util::future::join_all([(); 18].map(|()| handshake(&node, "/", "A: b"))).await;
     assert!(opened.iter().all(|(head, _)| head.starts_with("HTTP/1.1 101")));
     assert_eq!(send(&node, "GET", "/", "").await.status, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_release_keeps_its_own_links_and_other_apps_are_refused_at_once() {
+    let node = Node::start().await;
+    let front = |fields: &str| component(&format!("routes: [{{host: {HOST}}}], {fields}"));
+    let outside = component(&format!("routes: [{{host: {HOST}, path: /call}}], links: {{http: {{web: {{to: web/front}}}}}}"));
+    let outside = app(&format!("components: {{outside: {outside}}}")).replace("{name: web}", "{name: outside}");
+    node.apply_with_permissions(&format!("{}---\n{outside}", app(&format!("components: {{front: {}}}", front("env: {V: one}"))))).expect(0);
+    let caller = front("env: {FAREWELL: db.internal/log/farewell}, links: {http: {db: {to: db}}}");
+    let components = format!("components: {{front: {caller}, db: {}}}", component("env: {V: two}"));
+    let waiting = node.apply_with_permissions(&app(&format!("rollout: {{strategy: blueGreen}}, {components}"))).expect(0);
+    let preview = waiting.out.trim_end().rsplit_once("?shoal-preview=").expect("a preview address").1;
+    let request = http::Request::get("/").header("host", HOST).header("shoal-preview", preview);
+    assert_eq!(raw::send(&node.http, request.body(Full::default()).unwrap()).await.unwrap().status, 200);
+
+    let deletion = async {
+        node.until_says("logs web", "sleeping").await;
+        node.run("delete app web --yes --detach").expect(0);
+        node.until_says("logs web", "farewell").await;
+        let refused = send(&node, "GET", "/call/web.internal:80/", "").await.body;
+        assert!(refused.starts_with("HTTP/1.1 5") && !refused.contains("waited"), "{refused}");
+    };
+    assert_eq!(tokio::join!(send(&node, "GET", "/sleep/10000", ""), deletion).0.status, 200);
 }
