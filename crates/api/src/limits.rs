@@ -90,3 +90,6 @@ pub const RATE_KEYS_MAX: usize = 4_096;
 
 /// Time between two such reports. A shorter one limits a burst at several gateways sooner, and costs the leader more.
 pub const RATE_REPORT_EVERY: std::time::Duration = std::time::Duration::from_millis(250);
+
+/// The apps that one request deletes together.
+pub const DELETED_APPS_MAX: usize = 500;

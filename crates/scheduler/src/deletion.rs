@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::id::{AppId, ComponentId};
+use model::id::ComponentId;
 use state::{AppFeature, AppRecord, State, command::PlacementPhase};
 
 use crate::observed_state::ObservedState;
@@ -48,16 +48,6 @@ pub(crate) fn still_called(state: &State, observed: &ObservedState, app: &AppRec
         links.filter(|(name, _)| *name == caller.component).map(|(_, to)| (caller.clone(), to.of(&caller.app)))
     }));
     links.0.keys().filter(|target| target.app == app.id && links.has_caller_outside_cycle(target)).cloned().collect()
-}
-
-/// Sorts `apps` so that each comes before the apps that it links to. An app waits only for callers that are deleted already.
-pub fn sort_callers_first(state: &State, apps: &mut [AppId]) {
-    let records = apps.iter().filter_map(|id| state.app(id));
-    let revisions = records.flat_map(|record| record.reachable_revisions().filter_map(|number| state.revision(&record.id, number)));
-    let links = Links::new(
-        revisions.flat_map(|revision| revision.frozen.http_links().iter().map(|(_, to)| (revision.app.clone(), to.of(&revision.app).app))),
-    );
-    apps.sort_by_cached_key(|app| links.reaching(app).len());
 }
 
 #[cfg(test)]

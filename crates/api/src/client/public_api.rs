@@ -27,8 +27,8 @@ use crate::{
     limits::{CALL_MAX, JSON_BYTES_MAX},
     time::Time,
     v1::{
-        AppView, ApplyAnswer, ApplyRequest, DataCheck, DeleteAnswer, DeletionPlan, DeletionPlanRequest, ErrorDetail, EventQuery, EventView,
-        List, LogEntry, LogQuery, ObjectAnswer, PlanAnswer, PlanRequest, Principal, ProfileQuery, ProfileView, ReadyView, RevisionView,
+        AppView, ApplyAnswer, ApplyRequest, DataCheck, DeleteAnswer, DeleteRequest, DeletionPlan, ErrorDetail, EventQuery, EventView, List,
+        LogEntry, LogQuery, ObjectAnswer, PlanAnswer, PlanRequest, Principal, ProfileQuery, ProfileView, ReadyView, RevisionView,
         ScaleRequest, SteerRequest, Steered, TopQuery, TopView, TriggerRequest, TriggerView, Triggered, UndoRequest, VersionView,
         WatchEvent, WhyAnswer, WhyQuery,
     },
@@ -179,8 +179,13 @@ impl Client {
     }
 
     /// Previews the deletion of several apps.
-    pub async fn plan_deletion(&self, request: &DeletionPlanRequest) -> Result<DeletionPlan, ClientError> {
+    pub async fn plan_deletion(&self, request: &DeleteRequest) -> Result<DeletionPlan, ClientError> {
         self.post("/v1/plan/deletion", request).await
+    }
+
+    /// Deletes several apps in one step.
+    pub async fn delete_together(&self, request: &DeleteRequest) -> Result<List<DeleteAnswer>, ClientError> {
+        self.post("/v1/delete", request).await
     }
 
     /// Applies documents.

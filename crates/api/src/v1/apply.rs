@@ -136,32 +136,30 @@ pub struct ScaleRequest {
     pub by: String,
 }
 
-/// `POST /v1/plan/deletion`. Writes nothing.
+/// `POST /v1/delete` deletes all apps or none. Deleted together, apps can use their links to each other until they have stopped.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct DeletionPlanRequest {
-    /// The Apps and Jobs that are to be deleted together.
+pub struct DeleteRequest {
+    /// The Apps and Jobs.
     #[schema(value_type = Vec<String>)]
     pub apps: Vec<AppId>,
+    /// The caller for the audit log.
+    #[serde(default)]
+    pub by: String,
 }
 
-/// How to delete several apps, and what that does to the others.
+/// The preview of a deletion.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DeletionPlan {
-    /// In the order in which to delete them: callers first, so that their links work until they have stopped.
-    pub apps: Vec<PlannedDeletion>,
-}
-
-/// One app of a deletion.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct PlannedDeletion {
-    /// The app.
-    #[schema(value_type = String)]
-    pub app: AppId,
-    /// The protections that the remaining routes of its hosts lose.
+    /// The requested apps that exist and are not protected.
+    #[schema(value_type = Vec<String>)]
+    pub deletable: Vec<AppId>,
+    /// The protections that routes of the remaining apps lose.
     pub effects: Vec<super::Effect>,
+    /// The deletable apps whose certificate a remaining route needs, each with the host of that route.
+    #[schema(value_type = Object)]
+    pub certificate_owners: BTreeMap<AppId, String>,
 }
 
 /// The result of a delete. The app exists until its last instance has stopped.

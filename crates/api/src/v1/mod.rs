@@ -36,10 +36,7 @@ pub use app::{
     AppStatus, AppView, CompilingView, ComponentStatus, Condition, InstancePhase, InstanceView, RevisionComponent, RevisionView,
     RolloutPhase, RolloutView, TargetFailure, UnknownCause, Unserved, Waiting, WatchEvent, put_scale,
 };
-pub use apply::{
-    ApplyAnswer, ApplyRequest, DataCheck, DeleteAnswer, DeletionPlan, DeletionPlanRequest, ObjectAnswer, PlannedDeletion, ScaleRequest,
-    UndoRequest,
-};
+pub use apply::{ApplyAnswer, ApplyRequest, DataCheck, DeleteAnswer, DeleteRequest, DeletionPlan, ObjectAnswer, ScaleRequest, UndoRequest};
 pub use authority::{AuthorityView, HolderView, RetiredView, RotationView};
 pub use capacity::{CapacityNode, CapacityView, Cure, ShortageView};
 pub use change::{Change, Direction, Outcome, PermissionChange};

@@ -1,13 +1,13 @@
 //! `shoal delete`: deletes apps, configs, secrets, stores, queues, volumes and namespaces, and waits until the apps are gone, so that
 //! their names can be used again.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::Path,
-    time::Duration,
-};
+use std::{collections::BTreeMap, path::Path, time::Duration};
 
-use api::v1::{DeleteAnswer, DeleteStoreQuery, DeletionPlanRequest, PlannedDeletion};
+use api::{
+    client::ClientError,
+    limits::DELETED_APPS_MAX,
+    v1::{DeleteAnswer, DeleteRequest, DeleteStoreQuery, DeletionPlan},
+};
 use clap::Args;
 use model::{
     app::{App, Metadata},
@@ -79,7 +79,7 @@ pub async fn run(args: DeleteArgs, session: &Session) -> Outcome {
 
 /// Deletes apps first, because the other objects may be in use by them. A missing object does not keep the others from
 /// being deleted.
-async fn delete(mut targets: Vec<DeleteTarget>, required: MustExist, args: DeleteArgs, session: &Session) -> Outcome {
+async fn delete(targets: Vec<DeleteTarget>, required: MustExist, args: DeleteArgs, session: &Session) -> Outcome {
     let terminal = &session.terminal;
     let list = targets.iter().map(DeleteTarget::display_name).collect::<Vec<_>>().join(", ");
     let everything = if targets.iter().all(|one| matches!(one, DeleteTarget::App(_))) {
@@ -96,16 +96,19 @@ async fn delete(mut targets: Vec<DeleteTarget>, required: MustExist, args: Delet
     let jobs = announce_open_runs(&targets, &args, session).await?;
     let name = |app: &AppId| format!("{}/{app}", if jobs.contains(app) { "job" } else { "app" });
     let is_announced = announce_data_loss(&targets, &args, session).await?;
-    follow_plan(&mut targets, &args, session).await?;
+    let deletable = announce_effects(&targets, &args, session).await?;
     require_confirmation(terminal, args.yes, &format!("{list} {are} not deleted"), &format!("Delete {list} with all {everything}?"))?;
     let (apps, objects): (Vec<_>, Vec<_>) = targets.iter().partition(|one| matches!(one, DeleteTarget::App(_)));
     let mut results = DeleteResults { total: targets.len(), required, not_found: Vec::new(), exit: Exit::Done };
     let mut leaving = Vec::new();
     let mut linked_from = BTreeMap::new();
+    let mut answers = delete_together(&deletable, session).await?;
     for one in &apps {
-        if let (DeleteTarget::App(app), Some(answer)) =
-            (one, results.record(one, one.delete(args.with_data, session).await, terminal)?.flatten())
-        {
+        let answer = match one.app().and_then(|app| answers.remove(app)) {
+            None => results.record(one, one.delete(args.with_data, session).await, terminal)?.flatten(),
+            known => known,
+        };
+        if let Some((app, answer)) = one.app().zip(answer) {
             let DeleteAnswer { instances, linked_from: linking, warnings, .. } = answer;
             warnings.iter().filter(|_| !is_announced).for_each(|warning| announce::warn(warning, terminal));
             leaving.push((app, instances));
@@ -139,27 +142,38 @@ async fn delete(mut targets: Vec<DeleteTarget>, required: MustExist, args: Delet
     Ok(exit)
 }
 
-/// The order in which to delete `apps`, with what the remaining apps lose. A server of 0.5 does not know.
-pub(super) async fn plan(apps: Vec<AppId>, session: &Session) -> Result<Vec<PlannedDeletion>, Failure> {
+/// What the remaining apps lose with `apps`. A server of 0.5 does not know.
+pub(super) async fn plan(apps: Vec<AppId>, session: &Session) -> Result<DeletionPlan, Failure> {
     if apps.is_empty() {
-        return Ok(Vec::new());
+        return Ok(DeletionPlan::default());
     }
-    match session.client().await?.plan_deletion(&DeletionPlanRequest { apps }).await {
-        Ok(plan) => Ok(plan.apps),
-        Err(_) if previous_release::server(session).await.is_some() => Ok(Vec::new()),
-        Err(error) => Err(error.into()),
+    match session.client().await?.plan_deletion(&DeleteRequest { apps, by: String::new() }).await {
+        Err(ClientError::Refused { .. }) if previous_release::server(session).await.is_some() => Ok(DeletionPlan::default()),
+        planned => Ok(planned?),
     }
 }
 
-/// Puts callers first, and says which protections the remaining apps lose.
-async fn follow_plan(targets: &mut [DeleteTarget], args: &DeleteArgs, session: &Session) -> Result<(), Failure> {
+/// Says which protections the remaining apps lose, and returns the apps that can be deleted.
+async fn announce_effects(targets: &[DeleteTarget], args: &DeleteArgs, session: &Session) -> Result<Vec<AppId>, Failure> {
     let terminal = &session.terminal;
-    let apps = targets.iter().filter_map(DeleteTarget::app).cloned().collect();
-    let planned = announce::look_up(plan(apps, session), args.yes, terminal).await?;
-    targets.sort_by_cached_key(|target| planned.iter().position(|one| Some(&one.app) == target.app()));
-    let effects: BTreeSet<_> = planned.iter().flat_map(|one| &one.effects).collect();
-    effects.into_iter().for_each(|effect| terminal.eprint(plan_text::effect(effect, terminal.err_color)));
-    Ok(())
+    let announced = async {
+        let planned = plan(targets.iter().filter_map(DeleteTarget::app).cloned().collect(), session).await?;
+        planned.effects.iter().for_each(|effect| terminal.eprint(plan_text::effect(effect, terminal.err_color)));
+        Ok(planned.deletable)
+    };
+    announce::look_up(announced, args.yes, terminal).await
+}
+
+/// Deletes several apps in one step, so that none stops before its callers. After a refusal, each app is to get its own answer.
+async fn delete_together(apps: &[AppId], session: &Session) -> Result<BTreeMap<AppId, DeleteAnswer>, Failure> {
+    let mut answers = BTreeMap::new();
+    for part in apps.chunks(DELETED_APPS_MAX).filter(|part| part.len() > 1) {
+        match session.client().await?.delete_together(&DeleteRequest { apps: part.to_vec(), by: session.by() }).await {
+            Err(ClientError::Refused { .. }) => {}
+            deleted => answers.extend(deleted?.items.into_iter().map(|answer| (answer.app.clone(), answer))),
+        }
+    }
+    Ok(answers)
 }
 
 /// Says which runs are cancelled, and returns the targets that are Jobs.

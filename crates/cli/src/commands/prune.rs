@@ -19,6 +19,7 @@ use crate::{
     failure::{Exit, Failure, Outcome},
     input::{confirm::require_confirmation, desired_objects::DesiredObjects, documents::Documents, manifests::shell_quoted},
     output::{
+        plan_text,
         sanitize::sanitize_line,
         style::{Style, paint},
         views,
@@ -114,9 +115,7 @@ impl PruneArgs {
             }
         }
         spare_callees(&mut leftovers, callers, session);
-        if confirmed.is_some() {
-            spare_certificate_owners(&mut leftovers, session).await?;
-        }
+        spare_certificate_owners(&mut leftovers, confirmed.is_none().then_some(documents), session).await?;
         Ok(leftovers)
     }
 }
@@ -189,17 +188,28 @@ fn spare_callees(leftovers: &mut Vec<Leftover>, mut callers: Vec<(AppId, BTreeSe
     }
 }
 
-/// An app stays while a route that stays has HTTPS only through it.
-async fn spare_certificate_owners(leftovers: &mut Vec<Leftover>, session: &Session) -> Result<(), Failure> {
-    let ends_https = |effect: &&Effect| matches!(effect, Effect::ProtectionRemoved { field, .. } if field == Protection::Tls.field());
+/// An app stays while a route that stays has HTTPS only through it. While `unapplied` manifests may still bring the certificate, this
+/// also says what the remaining routes lose.
+async fn spare_certificate_owners(leftovers: &mut Vec<Leftover>, unapplied: Option<&Documents>, session: &Session) -> Result<(), Failure> {
+    let declared = || unapplied.into_iter().flat_map(|documents| &documents.apps).flat_map(|loaded| loaded.app.routes());
+    let ends_https = |effect: &Effect| matches!(effect, Effect::ProtectionRemoved { field, .. } if field == Protection::Tls.field());
     loop {
-        let planned = delete::plan(leftovers.iter().map(|leftover| leftover.app.clone()).collect(), session).await?;
-        let Some((app, effect)) = planned.iter().find_map(|one| Some((&one.app, one.effects.iter().find(ends_https)?))) else {
+        // The apply itself names what the routes of a replaced app lose.
+        let going = leftovers.iter().filter(|leftover| unapplied.is_none() || leftover.last_revision.is_none());
+        let plan = delete::plan(going.map(|leftover| leftover.app.clone()).collect(), session).await?;
+        let owner = leftovers.iter().enumerate().find_map(|(position, leftover)| {
+            let host = plan.certificate_owners.get(&leftover.app)?;
+            (!declared().any(|(.., route)| route.certifies(host))).then_some((position, host))
+        });
+        let Some((position, host)) = owner else {
+            // If owners are left, the manifests bring their certificates.
+            let is_shown = |effect: &&Effect| plan.certificate_owners.is_empty() || !ends_https(effect);
+            let effects = plan.effects.iter().filter(|_| unapplied.is_some()).filter(is_shown);
+            effects.for_each(|effect| session.terminal.eprint(plan_text::effect(effect, session.terminal.err_color)));
             return Ok(());
         };
-        let Some(position) = leftovers.iter().position(|leftover| leftover.app == *app) else { return Ok(()) };
         let spared = leftovers.remove(position);
-        spared.stays(&format!("without it, {effect}; add that field to the route, or use `shoal delete`"), session);
+        spared.stays(&format!("a remaining route of {host} uses its certificate; add `tls` to that route, or use `shoal delete`"), session);
         spare_callees(leftovers, vec![(spared.app, spared.callees)], session);
     }
 }

@@ -101,7 +101,7 @@ pub fn of_routes(before: &State, after: &State, apps: &[AppId]) -> Vec<Effect> {
     let is_changed = |id: &&AppId| before.app(id).map(|record| record.version) != after.app(id).map(|record| record.version);
     let changed: BTreeSet<&AppId> = apps.iter().filter(is_changed).collect();
     let new: Vec<App> = changed.iter().filter_map(|id| after.revision(id, after.app(id)?.wanted)?.frozen.app()).collect();
-    let mut effects: BTreeSet<Effect> = between_apps(before, &changed, &new).into_iter().map(|(_, effect)| effect).collect();
+    let mut effects = between_apps(before, &changed, &new).effects;
     for record in apps.iter().filter_map(|id| after.app(id)).filter(|new| before.app(&new.id).is_none_or(|old| old.version != new.version))
     {
         let Some((wanted, app)) = after.revision(&record.id, record.wanted).and_then(|one| Some((one, one.frozen.app()?))) else {
@@ -168,18 +168,30 @@ pub fn of_abort(state: &State, id: &AppId) -> Vec<Effect> {
     effects.into_iter().collect()
 }
 
+#[derive(Default)]
+pub(super) struct Losses {
+    pub(super) effects: BTreeSet<Effect>,
+    /// The hosts that keep a route, and lose their certificate.
+    pub(super) uncertified: BTreeSet<String>,
+}
+
 /// The requests that lose a protection because they move between the `changed` apps, which become `new`, and the other apps of their
-/// namespaces. Each effect has its host.
-pub(super) fn between_apps(before: &State, changed: &BTreeSet<&AppId>, new: &[App]) -> BTreeSet<(String, Effect)> {
+/// namespaces.
+pub(super) fn between_apps(before: &State, changed: &BTreeSet<&AppId>, new: &[App]) -> Losses {
     let old: Vec<App> = changed.iter().filter_map(|id| before.revision(id, before.app(id)?.routed_revision()?)?.frozen.app()).collect();
     let hosts: BTreeSet<(&Name, &str)> =
         old.iter().chain(new).flat_map(|app| app.routes().map(|(.., route)| (&app.metadata.namespace, route.host.as_str()))).collect();
     if hosts.is_empty() {
-        return BTreeSet::new();
+        return Losses::default();
     }
+    // A wildcard shares its certificate with the hosts below it.
+    let wildcard = |host: &str| format!("*.{}", host.split_once('.').map_or("", |(_, parent)| parent));
+    let wildcards: BTreeSet<(&Name, String)> = hosts.iter().map(|(namespace, host)| (*namespace, wildcard(host))).collect();
     let shares_host = |revision: &&Revision| {
         let mut routes = revision.frozen.spec.components.iter().flat_map(|component| &component.routes);
-        routes.any(|route| hosts.contains(&(&revision.app.namespace, route.host.as_str())))
+        let namespace = &revision.app.namespace;
+        let has = |host: &str| hosts.contains(&(namespace, host));
+        routes.any(|route| has(&route.host) || has(&wildcard(&route.host)) || wildcards.contains(&(namespace, route.host.clone())))
     };
     let others = before.apps().filter(|record| !changed.contains(&record.id) && !record.is_deleting);
     let neighbors: Vec<App> = others
@@ -196,12 +208,14 @@ pub(super) fn between_apps(before: &State, changed: &BTreeSet<&AppId>, new: &[Ap
     let mut lost: Vec<(&str, &Route)> = lost.map(|(protection, route)| (protection.field(), route)).collect();
     // A certificate serves every route of its host.
     let [had, has] = [&old, new].map(|apps| {
-        let routes = apps.iter().chain(&neighbors).flat_map(App::routes).filter(|(.., route)| route.tls.is_some());
-        routes.map(|(.., route)| &route.host).collect::<BTreeSet<_>>()
+        let routes = apps.iter().chain(&neighbors).flat_map(App::routes).map(|(.., route)| route);
+        routes.filter(|route| route.tls.is_some()).collect::<Vec<_>>()
     });
+    let is_certified = |route: &Route, by: &[&Route]| by.iter().any(|other| other.certifies(&route.host));
     let remaining = new.iter().chain(&neighbors).flat_map(App::routes).map(|(.., route)| route);
-    let uncovered = remaining.filter(|route| had.contains(&route.host) && !has.contains(&route.host));
-    lost.extend(uncovered.map(|route| (Protection::Tls.field(), route)));
+    let uncovered: Vec<&Route> =
+        remaining.filter(|route| route.tls.is_none() && is_certified(route, &had) && !is_certified(route, &has)).collect();
+    lost.extend(uncovered.iter().map(|route| (Protection::Tls.field(), *route)));
     for other in old.iter().chain(&neighbors) {
         for (own, _, guarded) in other.routes().filter(|(own, _, route)| other.middleware(own).next().is_some() && route.redirect.is_none())
         {
@@ -212,7 +226,10 @@ pub(super) fn between_apps(before: &State, changed: &BTreeSet<&AppId>, new: &[Ap
             }
         }
     }
-    lost.into_iter().map(|(field, route)| (route.host.clone(), removed(format!("the route {}{}", route.host, route.path), field))).collect()
+    Losses {
+        effects: lost.into_iter().map(|(field, route)| removed(format!("the route {}{}", route.host, route.path), field)).collect(),
+        uncertified: uncovered.into_iter().map(|route| route.host.clone()).collect(),
+    }
 }
 
 /// The routes of `app` that may answer fewer clients once its exemption has ended.

@@ -140,6 +140,12 @@ impl Route {
         matches!((&self.tls, self.https), (None, Some(Https::Both)) | (Some(RouteTls::Secret(_)), Some(Https::Redirect)))
     }
 
+    /// Whether its certificate serves `host`. A wildcard certificate covers one label.
+    pub fn certifies(&self, host: &str) -> bool {
+        let is_below_wildcard = || host.split_once('.').is_some_and(|(_, parent)| self.host.strip_prefix("*.") == Some(parent));
+        self.tls.is_some() && (self.host == host || is_below_wildcard())
+    }
+
     /// Whether it matches every request that `other` matches.
     pub fn covers(&self, other: &Self) -> bool {
         let rest = other.path.strip_prefix(self.path.trim_end_matches('/'));

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use api::limits::DELETED_APPS_MAX;
 use api::v1::{
-    AppView, DataCheck, DeleteAnswer, DeletionPlan, DeletionPlanRequest, List, ObjectAnswer, RevisionView, RolloutAction, ScaleRequest,
+    AppView, DataCheck, DeleteAnswer, DeleteRequest, DeletionPlan, List, ObjectAnswer, RevisionView, RolloutAction, ScaleRequest,
     SteerRequest, Steered, UndoRequest, WatchEvent,
 };
 use axum::{Extension, extract::State, http::HeaderMap, response::Response};
@@ -152,19 +153,42 @@ pub(crate) async fn delete(
     AppPath(app): AppPath,
     Query(By { by }): Query<By>,
 ) -> Result<JsonResponse<DeleteAnswer>, ApiError> {
-    let change_request = ChangeRequest::change(&caller, &by, clock::now(), Change::DeleteApp(DeleteApp { app: app.clone() }));
-    let warnings = DataWarnings::of_request(&context, &change_request, std::slice::from_ref(&app)).await.of_app(&app);
-    let written = context.write_queue.write(change_request).await?;
+    let answer = delete_all(&context, &caller, &by, std::slice::from_ref(&app)).await?.items.pop();
+    Ok(JsonResponse(answer.ok_or_else(|| unknown_app(&app))?))
+}
+
+pub(crate) async fn delete_together(
+    State(context): State<Arc<ServerContext>>,
+    Extension(caller): Extension<Caller>,
+    Json(DeleteRequest { apps, by }): Json<DeleteRequest>,
+) -> Result<JsonResponse<List<DeleteAnswer>>, ApiError> {
+    apps.iter().try_for_each(|app| principal::check_namespace(&caller.principal, &app.namespace))?;
+    if !(1..=DELETED_APPS_MAX).contains(&apps.len()) {
+        return Err(ApiError::new(Code::E0408, format!("a deletion of {} apps: send 1 to {DELETED_APPS_MAX}", apps.len()), ""));
+    }
+    Ok(JsonResponse(delete_all(&context, &caller, &by, &apps).await?))
+}
+
+async fn delete_all(context: &ServerContext, caller: &Caller, by: &str, apps: &[AppId]) -> Result<List<DeleteAnswer>, ApiError> {
+    let changes = apps.iter().map(|app| Change::DeleteApp(DeleteApp { app: app.clone() })).collect();
+    let change_request = ChangeRequest::changes(caller, by, clock::now(), changes);
+    let warnings = DataWarnings::of_request(context, &change_request, apps).await;
+    let index = context.write_queue.write(change_request).await?.index;
     let state = context.state();
-    let instances = state.placements_of(&app).count();
-    let linked_from = links::incoming_links(&state, &|revision| context.apps.get(revision), &app).into_keys().collect();
-    Ok(JsonResponse(DeleteAnswer { index: written.index, app, instances, linked_from, warnings }))
+    let answer = |app: &AppId| DeleteAnswer {
+        index,
+        app: app.clone(),
+        instances: state.placements_of(app).count(),
+        linked_from: links::incoming_links(&state, &|revision| context.apps.get(revision), app).into_keys().collect(),
+        warnings: warnings.of_app(app),
+    };
+    Ok(List { resource_version: index, items: apps.iter().map(answer).collect(), next: None })
 }
 
 pub(crate) async fn plan_deletion(
     State(context): State<Arc<ServerContext>>,
     Extension(caller): Extension<Caller>,
-    Json(DeletionPlanRequest { apps }): Json<DeletionPlanRequest>,
+    Json(DeleteRequest { apps, .. }): Json<DeleteRequest>,
 ) -> Result<JsonResponse<DeletionPlan>, ApiError> {
     apps.iter().try_for_each(|app| principal::check_namespace(&caller.principal, &app.namespace))?;
     Ok(JsonResponse(control::admission::deletion::plan(&context.state(), apps)))

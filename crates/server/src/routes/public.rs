@@ -79,6 +79,10 @@ fn app_endpoints() -> Vec<Endpoint> {
             .summary("Delete an app")
             .query(shape::<apps::By>())
             .response(Json(shape::<v1::DeleteAnswer>())),
+        endpoint(Method::POST, "/v1/delete", DEPLOYER, Write, State, apps::delete_together)
+            .summary("Delete several apps in one step")
+            .request(Json(shape::<v1::DeleteRequest>()))
+            .response(List(shape::<v1::DeleteAnswer>())),
         endpoint(Method::GET, "/v1/namespaces/{namespace}/apps/{app}/revisions", VIEWER, Read, State, apps::revisions)
             .summary("List an app's revisions, the newest first")
             .response(List(shape::<v1::RevisionView>())),
@@ -150,7 +154,7 @@ fn write_endpoints() -> Vec<Endpoint> {
             .response(Json(shape::<v1::PlanAnswer>())),
         endpoint(Method::POST, "/v1/plan/deletion", VIEWER, Read, State, apps::plan_deletion)
             .summary("Preview the deletion of apps")
-            .request(Json(shape::<v1::DeletionPlanRequest>()))
+            .request(Json(shape::<v1::DeleteRequest>()))
             .response(Json(shape::<v1::DeletionPlan>())),
         endpoint(Method::POST, "/v1/apply", DEPLOYER, Write, State, apply::apply)
             .summary("Apply documents: all of them or none")

@@ -22,13 +22,14 @@ enum AuditTrail {
 }
 
 /// Every endpoint that is not a plain read.
-const AUDITED: [(&str, &str, AuditTrail); 52] = [
+const AUDITED: [(&str, &str, AuditTrail); 53] = [
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/output", AuditTrail::Nothing("it is a read with a body")),
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/detach", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/runs", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/jobs/{job}/cancel", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/apps/{app}/triggers", AuditTrail::Change),
     ("DELETE", "/v1/namespaces/{namespace}/apps/{app}", AuditTrail::Change),
+    ("POST", "/v1/delete", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/apps/{app}/undo", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/apps/{app}/rollout", AuditTrail::Change),
     ("POST", "/v1/namespaces/{namespace}/apps/{app}/scale", AuditTrail::Change),

@@ -239,13 +239,15 @@ async fn a_prune_keeps_the_certificate_of_a_shared_host_and_delete_names_its_los
     let (authority, node) = (Authority::new(), server().await);
     let labelled = |name: &str, route: &str| app(route).replace("{name: hello}", &format!("{{name: {name}, labels: {{repo: shop}}}}"));
     let owner = labelled("owner", "{host: hello.localhost, tls: {secret: web}}");
-    let (api, other) = (labelled("api", "{host: hello.localhost, path: /api}"), labelled("other", "{host: other.localhost}"));
+    let [api, other] = ["api", "other"].map(|name| labelled(name, &format!("{{host: hello.localhost, path: /{name}}}")));
     let certificate = secret("web", &authority.issue(&["hello.localhost"], 2100));
     run(&node, "apply", &format!("{certificate}---\n{owner}---\n{api}---\n{other}")).expect(0);
 
     let loss = "the route hello.localhost/api loses the protection of `tls`";
-    let pruned = node.run(&format!("apply -f {} --prune -l repo=shop --yes", node.write("api.yaml", &api).display())).expect(0);
-    assert!(pruned.err.contains(&format!("app owner is not pruned: without it, {loss}")), "{pruned:?}");
+    let prune = format!("-f {} --prune -l repo=shop", node.write("api.yaml", &api).display());
+    let pruned = node.run(&format!("apply {prune} --yes")).expect(0);
+    assert!(pruned.err.contains("app owner is not pruned: a remaining route of hello.localhost uses its certificate"), "{pruned:?}");
+    node.run(&format!("plan {prune}")).expect(0);
     assert!(pruned.out.contains("app/other deleted"), "{pruned:?}");
     connect(&node.https, "hello.localhost", &authority.client(&[])).await.expect("the host keeps its certificate");
 
