@@ -140,6 +140,9 @@ pub struct AssignedApp {
     /// The components that are upstreams, in the revisions that gateways use.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub upstreams: Vec<(Name, RevisionNumber)>,
+    /// The link targets that the serving revision lacks, each with the retired revision of its caller on this node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removed: Vec<(Name, RevisionNumber)>,
     /// How the middleware of its other revisions differs.
     #[serde(default, skip_serializing_if = "MiddlewareChanges::is_empty")]
     pub middleware: MiddlewareChanges,
@@ -173,6 +176,7 @@ impl AssignedApp {
             serving: None,
             release: None,
             upstreams: Vec::new(),
+            removed: Vec::new(),
             middleware: MiddlewareChanges::default(),
             targets: Vec::new(),
             guarded: None,

@@ -45,7 +45,7 @@ pub(crate) enum Refusal {
     BodyIdle { after: Duration },
     #[error("no instance of the component is ready; waited {} ms", waited.as_millis())]
     NoEndpoint { waited: Duration },
-    #[error("no instance of the component is ready: it is scaled to 0")]
+    #[error("no instance of the component is ready: it is scaled to 0 or deleted")]
     ScaledTo0,
     #[error("the instances of the component are in regions that this node cannot reach: {}; waited {} ms", regions.join(", "), waited.as_millis())]
     CutOff { regions: Vec<String>, waited: Duration },

@@ -197,8 +197,15 @@ pub(crate) fn find_again(live: &LiveTable, routed: &RoutedRequest) -> Result<Des
 fn find_route<B>(live: &LiveTable, address: &HostAndPath, request: &Request<B>) -> Result<Destination, Refusal> {
     let route = match request.extensions().get::<Link>() {
         Some(link) => {
-            let renamed = next_call::renamed_target(&live.table, request);
-            live.table.find_link(renamed.as_ref().unwrap_or(&link.to)).ok_or(Refusal::NoEndpoint { waited: Duration::ZERO })?
+            let found = match next_call::renamed_target(&live.table, request) {
+                Some(renamed) => live.table.find_link(&renamed),
+                None => {
+                    let own = link.from.as_ref().filter(|(app, _)| *app == link.to.app);
+                    own.and_then(|(_, revision)| live.table.find_retired_link(&link.to, *revision))
+                        .or_else(|| live.table.find_link(&link.to))
+                }
+            };
+            found.ok_or(Refusal::NoEndpoint { waited: Duration::ZERO })?
         }
         None => match live.table.find(address.query(request)) {
             RouteMatch::Route(route) => suffix_route::of(&live.table, route, address, request),

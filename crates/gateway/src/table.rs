@@ -171,6 +171,8 @@ pub(crate) struct AppTable {
     pub(crate) with_middleware: Vec<Arc<Route>>,
     pub(crate) middleware: MiddlewareChanges,
     links: Vec<Arc<Route>>,
+    /// Each serves only the callers of its own revision.
+    retired_links: Vec<Arc<Route>>,
     release: Option<ReleaseRule>,
     acme_hosts: Vec<String>,
 }
@@ -331,6 +333,12 @@ impl RoutingTable {
     /// The route of requests from other components to `component`.
     pub(crate) fn find_link(&self, component: &ComponentId) -> Option<&Arc<Route>> {
         self.links.get(component)
+    }
+
+    /// The route to `component` for the callers of its own `revision`, if that is retired and the serving revision lacks the component.
+    pub(crate) fn find_retired_link(&self, component: &ComponentId, revision: RevisionNumber) -> Option<&Arc<Route>> {
+        let mut routes = self.apps.get(&component.app)?.retired_links.iter();
+        routes.find(|route| route.rule.revision == revision && route.rule.component == *component)
     }
 
     /// The instances of `app`, in the order they were added.

@@ -3,7 +3,7 @@
 //! Never reads a clock, does I/O or changes anything: [`state::State::apply`] applies a plan and checks every step
 //! again. Start with [`plan`]; a [`Planner`] makes the same plans and reads only what has changed.
 //! [`rollout`] plans one app, [`release`] advances its release, and [`cutover`] handles a switch to another Store.
-//! [`deletion`] orders the stops of deleted components.
+//! [`stop_order`] orders the stops of deleted and removed components.
 //! [`rules`] filters nodes, [`regions`] ranks regions, and [`placement`] selects a node.
 //! [`capacity`] tracks free capacity, [`preemption`] stops instances of lower priority, and [`autoscaler`] computes replica counts.
 //! [`volumes`] grants each Volume to one holder at a time, and [`job_work`] says whether a Job has done its work.
@@ -13,7 +13,6 @@
 pub mod autoscaler;
 pub mod capacity;
 pub mod cutover;
-pub mod deletion;
 pub mod faults;
 pub mod job_work;
 pub mod limits;
@@ -30,6 +29,7 @@ pub mod rollout;
 pub mod rules;
 pub mod spares;
 pub mod start_retries;
+pub mod stop_order;
 pub mod volumes;
 pub mod workload;
 

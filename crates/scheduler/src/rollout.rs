@@ -7,6 +7,7 @@
 //! - A further revision is placed beside the serving one. Its release begins when every instance on a reporting node
 //!   is ready (see [`crate::release`]). Silent nodes are not waited for, and nothing is placed on them.
 //! - After the switch the old revision is the standby until the watch ends (see `standby`); then it is stopped.
+//! - A component that the serving revision lacks stops after its callers (see [`crate::stop_order`]).
 //! - Where memory is short it starts without any, and takes over that of the old revision at the switch (see `booking`).
 //! - A node that missed the switch serves the old revision until the new one is ready there.
 //! - Until the switch the old revision keeps its instances: failed ones are replaced, and joining nodes get one.
@@ -36,18 +37,19 @@ use model::{
 };
 use state::{
     AppRecord, NodeRecord, Placement, Rollout, State,
-    command::{PlacementPhase, PlanStep, ReleaseStep, StopCause},
+    command::{PARK_REMOVED_SCHEMA, PlacementPhase, PlanStep, ReleaseStep, StopCause},
 };
 
 use self::handover::Handover;
 use crate::{
     capacity::{CapacityError, FreeCapacity},
-    cutover, deletion, faults,
+    cutover, faults,
     limits::{RETRY_MILLIS, STEPS_PER_PLAN_MAX, VOLUME_RETRY_MILLIS},
     observed_state::{ObservedState, is_failed},
     pending::{Exclusion, PendingReason, PriorityWait},
     rules::{self, NodeFilter},
     start_retries::is_abandoned,
+    stop_order,
     workload::{Planned, Workload},
 };
 
@@ -62,7 +64,7 @@ pub fn plan_app(state: &State, observed: &ObservedState, now: Timestamp, app: &A
     } else if let Some((code, message)) =
         planner.rollout_failure().or_else(|| planner.coupled_failure()).or_else(|| planner.stalled_handover())
     {
-        planner.fail(code, message);
+        planner.fail(code, message, capacity);
     } else {
         planner.reconcile(capacity);
     }
@@ -189,11 +191,11 @@ impl<'a> AppPlanner<'a> {
         failed.filter(|_| self.app.rollout == Rollout::Progressing && self.app.standby().is_none())
     }
 
-    fn fail(&mut self, code: String, message: String) {
+    fn fail(&mut self, code: String, message: String, capacity: &mut FreeCapacity) {
         let wanted = self.app.wanted;
         self.steps.push(PlanStep::FailRollout { app: self.app.id.clone(), revision: wanted, code, message });
         if self.app.serving != Some(wanted) {
-            self.stop_where(|placement| placement.revision == wanted, |_| format!("{wanted} failed"));
+            self.stop_revision(wanted, self.app.serving, &format!("{wanted} failed"), capacity);
         }
     }
 
@@ -226,7 +228,7 @@ impl<'a> AppPlanner<'a> {
         }
         if !targets.contains(&wanted) {
             // Before the booking: after a rollback the standby needs their memory.
-            self.stop_where(|placement| placement.revision == wanted, |_| format!("{wanted} failed"));
+            self.stop_revision(wanted, self.app.serving, &format!("{wanted} failed"), capacity);
         }
         self.stop_failed();
         self.book_parked(&targets, capacity);
@@ -246,7 +248,7 @@ impl<'a> AppPlanner<'a> {
             targets = vec![wanted];
             serving = wanted;
         }
-        self.stop_unneeded(&targets, serving);
+        self.stop_unneeded(&targets, serving, capacity);
         if switches {
             self.take_over_memory(capacity);
         }
@@ -283,20 +285,40 @@ impl<'a> AppPlanner<'a> {
         if self.running.is_empty() {
             return;
         }
-        let (app, called) = (self.app, deletion::still_called(self.state, self.observed, self.app));
-        let is_needed = |placement: &Placement| app.serves_links(placement) && called.contains(&placement.instance.component);
+        let (state, app, called) = (self.state, self.app, stop_order::called_by_deleted(self.state, self.observed, self.app));
+        let is_needed = |placement: &Placement| state.serves_links(app, placement) && called.contains(&placement.instance.component);
         self.stop_where(|placement| !is_needed(placement), |_| "the app is deleted".to_owned());
     }
 
     /// Stops revisions that are neither wanted nor serving.
-    fn stop_unneeded(&mut self, targets: &[RevisionNumber], serving: RevisionNumber) {
+    fn stop_unneeded(&mut self, targets: &[RevisionNumber], serving: RevisionNumber, capacity: &mut FreeCapacity) {
         let wanted = self.app.wanted;
-        let why = |placement: &Placement| match placement.revision {
-            earlier if earlier < serving => format!("{serving} has the traffic"),
-            revision if revision == wanted => format!("{wanted} failed"),
-            _ => format!("{wanted} was deployed instead"),
+        let unneeded: BTreeSet<_> =
+            self.running.keys().map(|(revision, _)| *revision).filter(|revision| !targets.contains(revision)).collect();
+        for revision in unneeded {
+            let why = match revision {
+                _ if revision < serving => format!("{serving} has the traffic"),
+                _ if revision == wanted => format!("{wanted} failed"),
+                _ => format!("{wanted} was deployed instead"),
+            };
+            self.stop_revision(revision, Some(serving), &why, capacity);
+        }
+    }
+
+    /// Stops `revision`, except for the ready instances that it still calls. Those are parked, and hidden from all further steps.
+    fn stop_revision(&mut self, revision: RevisionNumber, serving: Option<RevisionNumber>, why: &str, capacity: &mut FreeCapacity) {
+        let (state, observed) = (self.state, self.observed);
+        let serving = serving.and_then(|number| state.revision(&self.app.id, number)).filter(|_| state.has_schema(PARK_REMOVED_SCHEMA));
+        let called = serving.map(|serving| stop_order::called_by_retired(state, observed, revision, serving)).unwrap_or_default();
+        let is_needed = |placement: &Placement| {
+            placement.revision == revision
+                && called.contains(&placement.instance.component)
+                && *observed.phase(placement) == PlacementPhase::Ready
         };
-        self.stop_where(|placement| !targets.contains(&placement.revision), why);
+        for (_, placement) in self.running.extract_if(.., |_, placement| is_needed(placement)).collect::<Vec<_>>() {
+            self.park_retired(placement, capacity);
+        }
+        self.stop_where(|placement| placement.revision == revision, |_| why.to_owned());
     }
 
     /// Stops failed instances that are retried: after a new deployment, or when their delay has passed.

@@ -216,7 +216,8 @@ fn mesh_node(node: &NodeRecord, observed: &ObservedState, has_regions: bool) -> 
     }
 }
 
-/// The endpoints of the serving and the desired revision and of the standby, in order of component and revision.
+/// The endpoints of the serving and the desired revision, of the standby, and of removed components that still run, in order of component
+/// and revision.
 fn endpoints(state: &State, observed: &ObservedState, app: &AppRecord, apps: &AppCache) -> Vec<ComponentEndpoints> {
     let is_ready = |placement: &&Placement| placement.should_run() && *observed.phase(placement) == PlacementPhase::Ready;
     let mut ready: BTreeMap<(Name, RevisionNumber), BTreeMap<NodeId, u32>> = BTreeMap::new();
@@ -225,10 +226,15 @@ fn endpoints(state: &State, observed: &ObservedState, app: &AppRecord, apps: &Ap
         *ready.entry(component).or_default().entry(placement.node).or_default() += 1;
     }
     let mut endpoints = Vec::new();
-    for revision in app.active_revisions().chain(app.standby()).filter_map(|number| state.revision(&app.id, number)) {
+    let linkable = state.placements_of(&app.id).filter(|placement| state.serves_links(app, placement));
+    let linkable: BTreeSet<_> = linkable.map(|placement| (&placement.instance.component.component, placement.revision)).collect();
+    let numbers: BTreeSet<_> = app.reachable_revisions().chain(linkable.iter().map(|(_, number)| *number)).collect();
+    for revision in numbers.into_iter().filter_map(|number| state.revision(&app.id, number)) {
         // A revision of a newer release cannot be parsed here and is skipped.
         let Some(parsed) = apps.get(revision) else { continue };
-        endpoints.extend(parsed.spec.components.iter().map(|(name, component)| ComponentEndpoints {
+        let is_reachable = app.reachable_revisions().any(|number| number == revision.number);
+        let listed = parsed.spec.components.iter().filter(|(name, _)| is_reachable || linkable.contains(&(*name, revision.number)));
+        endpoints.extend(listed.map(|(name, component)| ComponentEndpoints {
             component: app.id.component(name.clone()),
             revision: revision.number,
             max_in_flight: component.resources.max_in_flight,
@@ -243,10 +249,9 @@ fn endpoints(state: &State, observed: &ObservedState, app: &AppRecord, apps: &Ap
         }));
     }
     if app.is_deleting {
-        let linkable = state.placements_of(&app.id).filter(|placement| app.serves_links(placement));
-        let linkable: BTreeSet<_> = linkable.map(|placement| (&placement.instance.component, placement.revision)).collect();
         // Calls to a component that has stopped for good are refused at once.
-        endpoints.iter_mut().filter(|one| !linkable.contains(&(&one.component, one.revision))).for_each(|one| one.queue_length = 0);
+        let stopped = endpoints.iter_mut().filter(|one| !linkable.contains(&(&one.component.component, one.revision)));
+        stopped.for_each(|one| one.queue_length = 0);
     }
     endpoints.sort_by(|one, other| (&one.component, one.revision).cmp(&(&other.component, other.revision)));
     endpoints

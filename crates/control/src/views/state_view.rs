@@ -214,7 +214,8 @@ impl StateView {
         let mut speaking = placements.iter().filter(|placement| self.reports.node_state(placement.node, self.now) != NodeState::Silent);
         speaking.all(|placement| {
             let seen = self.reports.last.get(&placement.node).filter(|seen| seen.generation.0 >= record.serving_since.0);
-            let is_current = placement.revision >= serving || record.is_standby(placement);
+            let is_kept = record.is_standby(placement) || self.state.serves_links(record, placement);
+            let is_current = placement.revision >= serving || is_kept;
             seen.is_some_and(|seen| is_current || seen.phases.get(&placement.id) != Some(&Phase::Ready))
         })
     }

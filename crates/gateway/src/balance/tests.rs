@@ -126,7 +126,7 @@ async fn wait_for_queued(handle: &Handle, count: u32) {
 
 fn check_scaled_to_0(answer: &str) {
     assert!(answer.starts_with("HTTP/1.1 503 ") && answer.contains("details=\"E0503\""), "{answer}");
-    assert!(answer.contains("\r\n\r\nE0503: no instance of the component is ready: it is scaled to 0 (request "), "{answer}");
+    assert!(answer.contains("\r\n\r\nE0503: no instance of the component is ready: it is scaled to 0 or deleted (request "), "{answer}");
 }
 
 /// Goal: no request waits for a component that is scaled to 0. Method: the last instance is stopping, so its queue

@@ -68,7 +68,9 @@ pub(crate) fn choose(
             return Ok((found, Some(Box::new(Choice { is_new: true, counter, mark, ..Choice::default() }))));
         }
     };
-    let Some(release) = live.table.releases.get(&serving.route.rule.component.app) else { return Ok((serving, None)) };
+    // A call within a retired revision is no part of a later release.
+    let has_revision = |release: &&TableRelease| [release.rule.old, release.rule.new].contains(&serving.route.rule.revision);
+    let Some(release) = live.table.releases.get(&serving.route.rule.component.app).filter(has_revision) else { return Ok((serving, None)) };
     let (rule, second) = (&release.rule, second(release));
     let (new, old) = if rule.split == Split::Watch { (Some(serving.clone()), second) } else { (second, Some(serving.clone())) };
     let has_several_hosts = release.second.has_several_hosts();

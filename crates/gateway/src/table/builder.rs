@@ -91,15 +91,23 @@ impl TableBuilder {
 
     /// Allows other components of this node to call `component` at `revision`.
     pub fn link(&mut self, component: &ComponentId, revision: RevisionNumber) {
-        self.add_link(component, revision, false);
+        let link = self.link_route(component, revision, false);
+        self.part(&component.app).links.push(link);
     }
 
     /// The same for a component that is an upstream at `revision`.
     pub fn upstream_link(&mut self, component: &ComponentId, revision: RevisionNumber) {
-        self.add_link(component, revision, true);
+        let link = self.link_route(component, revision, true);
+        self.part(&component.app).links.push(link);
     }
 
-    fn add_link(&mut self, component: &ComponentId, revision: RevisionNumber, is_upstream: bool) {
+    /// Allows only the callers of the retired `revision` to call its `component`, which the serving revision lacks.
+    pub fn retired_link(&mut self, component: &ComponentId, revision: RevisionNumber, is_upstream: bool) {
+        let link = self.link_route(component, revision, is_upstream);
+        self.part(&component.app).retired_links.push(link);
+    }
+
+    fn link_route(&mut self, component: &ComponentId, revision: RevisionNumber, is_upstream: bool) -> Arc<Route> {
         let rule = RouteRule {
             component: component.clone(),
             revision,
@@ -124,8 +132,7 @@ impl TableBuilder {
             targets: Vec::new(),
         };
         let target = self.target(component, revision);
-        let route = Route { rule, target, methods: Vec::new(), headers: Vec::new() };
-        self.part(&component.app).links.push(Arc::new(route));
+        Arc::new(Route { rule, target, methods: Vec::new(), headers: Vec::new() })
     }
 
     /// Sets how the middleware of the other revisions of `app` differs.

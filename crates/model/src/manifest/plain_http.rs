@@ -41,8 +41,6 @@ fn secured_hosts(app: &App) -> BTreeSet<String> {
 }
 
 fn is_exception(route: &Route, secured: &BTreeSet<String>) -> bool {
-    // A wildcard certificate covers one label.
-    let is_below_wildcard = || route.host.split_once('.').is_some_and(|(_, parent)| secured.contains(&format!("*.{parent}")));
-    let is_secured = secured.contains(&route.host) || is_below_wildcard();
-    route.tls.is_none() && route.https.is_none() && !route.path.starts_with(ACME_CHALLENGE_PATH) && is_secured
+    let is_secured = || secured.iter().any(|subject| crate::routing::route::certificate_covers(subject, &route.host));
+    route.tls.is_none() && route.https.is_none() && !route.path.starts_with(ACME_CHALLENGE_PATH) && is_secured()
 }

@@ -129,6 +129,11 @@ pub struct WithheldFallback {
     pub scope: String,
 }
 
+/// Whether a certificate for `subject` serves `host`. A wildcard certificate covers one label.
+pub(crate) fn certificate_covers(subject: &str, host: &str) -> bool {
+    subject == host || host.split_once('.').is_some_and(|(_, parent)| subject.strip_prefix("*.") == Some(parent))
+}
+
 impl Route {
     /// What a request without TLS gets.
     pub fn https(&self) -> Https {
@@ -140,10 +145,9 @@ impl Route {
         matches!((&self.tls, self.https), (None, Some(Https::Both)) | (Some(RouteTls::Secret(_)), Some(Https::Redirect)))
     }
 
-    /// Whether its certificate serves `host`. A wildcard certificate covers one label.
+    /// Whether its certificate serves `host`.
     pub fn certifies(&self, host: &str) -> bool {
-        let is_below_wildcard = || host.split_once('.').is_some_and(|(_, parent)| self.host.strip_prefix("*.") == Some(parent));
-        self.tls.is_some() && (self.host == host || is_below_wildcard())
+        self.tls.is_some() && certificate_covers(&self.host, host)
     }
 
     /// Whether it matches every request that `other` matches.

@@ -6,5 +6,6 @@ mod machine_changes;
 mod node_demand;
 mod releases;
 mod scripts;
+mod stop_order;
 mod storage_memory;
 mod support;

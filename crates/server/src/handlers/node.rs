@@ -258,7 +258,8 @@ fn answer(context: &ServerContext, node: NodeId, authorities: Option<u64>) -> Re
 fn has_instances_to_replace(state: &state::State, observed: &ObservedState, node: NodeId) -> bool {
     let is_scaled = |placement: &Placement| {
         let component = &placement.instance.component;
-        state.app(&component.app).is_some_and(|app| !app.is_deleting && app.scale.contains_key(&component.component))
+        let app = state.app(&component.app).filter(|app| !app.is_deleting && !app.is_retired(placement.revision));
+        app.is_some_and(|app| app.scale.contains_key(&component.component))
     };
     observed.leaving.contains(&node) && state.placements_on(node).any(|placement| placement.should_run() && is_scaled(placement))
 }

@@ -9,6 +9,7 @@ use model::{
 };
 
 use crate::{
+    command::PARK_REMOVED_SCHEMA,
     record::{Placement, Revision},
     state::State,
 };
@@ -73,7 +74,12 @@ impl State {
     }
 
     pub(super) fn park_standby(&mut self, id: PlacementId) -> bool {
-        self.placements.get(&id).is_some_and(|placement| self.is_standby(placement) && !placement.is_parked()) && self.set_booked(id, 0)
+        let Some(placement) = self.placements.get(&id).filter(|placement| placement.should_run() && !placement.is_parked()) else {
+            return false;
+        };
+        let ComponentId { app, component } = &placement.instance.component;
+        let is_removed = self.apps.get(app).is_some_and(|app| self.is_removed(app, placement.revision, component));
+        (self.is_standby(placement) || is_removed && self.has_schema(PARK_REMOVED_SCHEMA)) && self.set_booked(id, 0)
     }
 
     /// Books memory for a parked instance if the node has enough.

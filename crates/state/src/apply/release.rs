@@ -3,7 +3,7 @@
 
 use model::{
     Code,
-    id::{AppId, Index, RevisionNumber, Timestamp},
+    id::{AppId, Index, Name, RevisionNumber, Timestamp},
 };
 
 use crate::{
@@ -129,6 +129,18 @@ impl State {
     /// See [`AppRecord::is_standby`].
     pub fn is_standby(&self, placement: &Placement) -> bool {
         self.apps.get(&placement.instance.component.app).is_some_and(|app| app.is_standby(placement))
+    }
+
+    /// Whether `revision` of `app` is retired, and the serving revision lacks `component`. Its callers then have no other target.
+    pub fn is_removed(&self, app: &AppRecord, revision: RevisionNumber, component: &Name) -> bool {
+        let serving = || self.revision(&app.id, app.serving?);
+        app.is_retired(revision) && serving().is_some_and(|serving| serving.component(component.as_str()).is_none())
+    }
+
+    /// Whether `placement` of `app` would answer calls over links. That outlasts its routes, because its callers stop first.
+    pub fn serves_links(&self, app: &AppRecord, placement: &Placement) -> bool {
+        let is_active = app.active_revisions().any(|number| number == placement.revision);
+        placement.should_run() && (is_active || self.is_removed(app, placement.revision, &placement.instance.component.component))
     }
 
     /// Refuses where the standby of `app` cannot get the traffic back, because what it needs is gone or taken.

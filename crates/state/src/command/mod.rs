@@ -78,6 +78,9 @@ pub const LISTEN_SCHEMA: u32 = 19;
 /// The first schema in which a run can wait for a retry without an instance.
 pub const POSTPONE_SCHEMA: u32 = 19;
 
+/// The first schema in which a component that the serving revision lacks can run without booked memory, like the standby.
+pub const PARK_REMOVED_SCHEMA: u32 = 19;
+
 /// A command with its format version. Variants are only appended.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {

@@ -101,7 +101,7 @@ pub enum PlanStep {
         expected: Index,
         step: ReleaseStep,
     },
-    /// Releases the memory of an instance of the standby.
+    /// Releases the memory of an instance of the standby. From [`super::PARK_REMOVED_SCHEMA`] on, a removed component qualifies too.
     ParkStandby {
         placement: PlacementId,
     },

@@ -80,9 +80,9 @@ impl AppRecord {
         self.serving.filter(|_| !self.is_deleting)
     }
 
-    /// Whether `placement` would answer calls over links. That outlasts the routes of a deleted app, because its callers stop first.
-    pub fn serves_links(&self, placement: &Placement) -> bool {
-        placement.should_run() && self.active_revisions().any(|number| number == placement.revision)
+    /// Whether `revision` neither has the traffic nor is on its way to get it.
+    pub fn is_retired(&self, revision: RevisionNumber) -> bool {
+        self.serving != Some(revision) && (revision != self.wanted || matches!(self.rollout, Rollout::Failed { .. }))
     }
 
     /// Desired instances on each worker, of the components without a scale.

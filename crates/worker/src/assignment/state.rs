@@ -72,6 +72,8 @@ pub struct AppAssignment {
     pub release: Option<AssignedRelease>,
     /// The components that are upstreams, by revision.
     pub upstreams: Vec<(model::id::Name, RevisionNumber)>,
+    /// See [`AssignedApp::removed`].
+    pub removed: Vec<(model::id::Name, RevisionNumber)>,
     pub middleware: model::release::MiddlewareChanges,
     /// See [`AssignedApp::targets`]. Only drains read them, so they are not saved.
     pub targets: Vec<String>,
@@ -203,10 +205,9 @@ impl AssignmentState {
         }
         gone.into_iter().for_each(|app| self.replace_app(&app, AppAssignment::default()));
         for assigned in offered.apps {
-            let AssignedApp { app, programs, routes, prepare, serving, release, upstreams, middleware, targets, secrets: _, guarded: _ } =
-                assigned;
+            let AssignedApp { app, programs, routes, prepare, serving, release, upstreams, removed, middleware, targets, .. } = assigned;
             let programs = programs.into_iter().map(Arc::new).collect();
-            self.replace_app(&app, AppAssignment { programs, routes, prepare, serving, release, upstreams, middleware, targets });
+            self.replace_app(&app, AppAssignment { programs, routes, prepare, serving, release, upstreams, removed, middleware, targets });
         }
         self.forget_stopped();
         self.version += 1;

@@ -102,6 +102,9 @@ impl GatewayFeed {
         if !part.middleware.is_empty() {
             builder.middleware_changes(app, part.middleware.clone());
         }
+        for removed @ (name, revision) in &part.removed {
+            builder.retired_link(&app.component(name.clone()), *revision, part.upstreams.contains(removed));
+        }
         let first = ProgramKey::first_of(app).component;
         let mut linked: BTreeSet<ComponentId> = self.linked.keys_from(&first).take_while(|one| one.app == *app).cloned().collect();
         let renamed = part.middleware.renamed.iter().filter(|(earlier, _)| linked.contains(&app.component((*earlier).clone())));

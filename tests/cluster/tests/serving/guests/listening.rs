@@ -184,6 +184,33 @@ async fn shutdown_code_reaches_a_component_that_is_deleted_with_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn shutdown_code_reaches_a_component_that_its_release_removes() {
+    let cluster = Cluster::start(1, 1).await;
+    let server = &cluster.nodes[0];
+    let deploy = |target: &str, node: &str, watch: &str| {
+        let link = format!("env: {{FAREWELL: db.internal/log/farewell-{target}}}, links: {{http: {{db: {{to: {target}}}}}}}");
+        let front = component(&format!("routes: [{{host: {HOST}}}], placement: {{nodeSelector: {{node: node-a}}}}, {ONE_PROCESS}, {link}"));
+        let callee = component(&format!("placement: {{nodeSelector: {{node: {node}}}}}"));
+        let manifest = app(&format!("rollout: {{watch: {watch}}}, components: {{front: {front}, {target}: {callee}}}"));
+        let manifest = server.write("web.yaml", &manifest);
+        server.run(&format!("apply -f {} --yes --accept-permissions --detach", manifest.display())).expect(0);
+    };
+    deploy("one", "node-a", "0s");
+    eventually("the route", || async { (send(server, "GET", "/", "").await.status == 200).then_some(()) }).await;
+    // Each release removes the previous target, which runs beside its caller or on another node. An open request outlasts the watch.
+    for (round, (old, new, node, watch)) in [("one", "two", "node-b", "0s"), ("two", "three", "node-a", "1s")].into_iter().enumerate() {
+        server.run("rollout status app/web").expect(0);
+        let release = async {
+            eventually("the request", || async { (server.run("logs web").out.matches("sleeping").count() > round).then_some(()) }).await;
+            assert!(!server.run("logs web").out.contains(&format!("farewell-{old}")));
+            deploy(new, node, watch);
+        };
+        assert_eq!(tokio::join!(send(server, "GET", "/sleep/6000", ""), release).0.status, 200);
+        server.until_says("logs web", &format!("farewell-{old}")).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_blocking_server_in_c_serves_and_learns_of_its_end() {
     let (project, _turn) = parity::copy_of("tests/c-server");
     rust::build(Command::new(binary()).args(["componentize", "."]), &project).expect(0);

@@ -1,11 +1,12 @@
-//! The order of a deletion: a deleted component runs until the deleted components that link to it have stopped.
+//! The order in which components stop for good: a deleted or removed component runs until the callers that leave with it have stopped.
 //!
-//! Their open requests and their shutdown code may still call it. Components that link to each other stop together.
+//! Their open requests and their shutdown code may still call it. Components that link to each other stop together. Callers on silent
+//! nodes are not waited for, so that a lost node cannot keep a component running.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::id::ComponentId;
-use state::{AppFeature, AppRecord, State, command::PlacementPhase};
+use model::id::{ComponentId, RevisionNumber};
+use state::{AppFeature, AppRecord, Placement, Revision, State, command::PlacementPhase};
 
 use crate::observed_state::ObservedState;
 
@@ -35,19 +36,42 @@ impl<T: Ord> Links<T> {
     }
 }
 
-/// The components of the deleted `app` that keep running for now. Callers on silent nodes are not waited for.
-pub(crate) fn still_called(state: &State, observed: &ObservedState, app: &AppRecord) -> BTreeSet<ComponentId> {
+/// The components of the deleted `app` that deleted components may still call.
+pub(crate) fn called_by_deleted(state: &State, observed: &ObservedState, app: &AppRecord) -> BTreeSet<ComponentId> {
     let deleted = state.apps_with(AppFeature::Deleting).filter(|other| other.id.namespace == app.id.namespace);
-    let live = deleted.flat_map(|other| state.placements_of(&other.id)).filter(|placement| {
+    let mut called = still_called(state, observed, deleted.flat_map(|other| state.placements_of(&other.id)), |_| true);
+    called.retain(|target| target.app == app.id);
+    called
+}
+
+/// The components that `serving` lacks, and that instances of the revision `retired` may still call.
+pub(crate) fn called_by_retired(
+    state: &State,
+    observed: &ObservedState,
+    retired: RevisionNumber,
+    serving: &Revision,
+) -> BTreeSet<ComponentId> {
+    let callers = state.placements_of(&serving.app).filter(|placement| placement.revision == retired);
+    still_called(state, observed, callers, |target| target.app == serving.app && serving.component(target.component.as_str()).is_none())
+}
+
+fn still_called<'a>(
+    state: &'a State,
+    observed: &ObservedState,
+    callers: impl Iterator<Item = &'a Placement>,
+    is_target: impl Fn(&ComponentId) -> bool,
+) -> BTreeSet<ComponentId> {
+    let live = callers.filter(|placement| {
         !observed.silent.contains(&placement.node)
             && !matches!(observed.phase(placement), PlacementPhase::Stopped | PlacementPhase::Failed { .. })
     });
     let callers: BTreeSet<_> = live.map(|placement| (&placement.instance.component, placement.revision)).collect();
-    let links = Links::new(callers.into_iter().flat_map(|(caller, number)| {
+    let links = callers.into_iter().flat_map(|(caller, number)| {
         let links = state.revision(&caller.app, number).into_iter().flat_map(|revision| revision.frozen.http_links());
         links.filter(|(name, _)| *name == caller.component).map(|(_, to)| (caller.clone(), to.of(&caller.app)))
-    }));
-    links.0.keys().filter(|target| target.app == app.id && links.has_caller_outside_cycle(target)).cloned().collect()
+    });
+    let links = Links::new(links.filter(|(_, target)| is_target(target)));
+    links.0.keys().filter(|target| links.has_caller_outside_cycle(target)).cloned().collect()
 }
 
 #[cfg(test)]
