@@ -140,9 +140,9 @@ pub struct AssignedApp {
     /// The components that are upstreams, in the revisions that gateways use.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub upstreams: Vec<(Name, RevisionNumber)>,
-    /// The link targets that the serving revision lacks, each with the retired revision of its caller on this node.
+    /// The links of this node's programs that gateways cannot resolve in the serving revision or in the release.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub removed: Vec<(Name, RevisionNumber)>,
+    pub pinned_links: Vec<PinnedLink>,
     /// How the middleware of its other revisions differs.
     #[serde(default, skip_serializing_if = "MiddlewareChanges::is_empty")]
     pub middleware: MiddlewareChanges,
@@ -152,6 +152,18 @@ pub struct AssignedApp {
     /// Always `None` after deserialization, which moves its content to `routes` and `release`.
     #[serde(default, skip_serializing)]
     pub guarded: Option<GuardedRoutes>,
+}
+
+/// Where the calls of one revision go, if the serving revision lacks their target.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PinnedLink {
+    /// The revision of the callers.
+    pub from: RevisionNumber,
+    /// The target, a component of the same app.
+    pub to: Name,
+    /// The revision that runs the target.
+    pub revision: RevisionNumber,
 }
 
 /// A release with the routes of its second revision.
@@ -176,7 +188,7 @@ impl AssignedApp {
             serving: None,
             release: None,
             upstreams: Vec::new(),
-            removed: Vec::new(),
+            pinned_links: Vec::new(),
             middleware: MiddlewareChanges::default(),
             targets: Vec::new(),
             guarded: None,

@@ -74,7 +74,7 @@ mod tests {
         let route = |trigger: &str, rewrite: Option<&str>| {
             let mut rule = rule("a/web", if rewrite.is_some() { "h/api" } else { "h/" });
             (rule.privacy.trigger_paths, rule.rewrite) = (vec![trigger.to_owned()], rewrite.map(str::to_owned));
-            Route { rule, target: 0, methods: Vec::new(), headers: Vec::new() }
+            Route { rule, target: 0, methods: Vec::new(), headers: Vec::new(), caller: None }
         };
         for (route, hidden, passed) in [
             (

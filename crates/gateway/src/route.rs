@@ -201,7 +201,7 @@ fn find_route<B>(live: &LiveTable, address: &HostAndPath, request: &Request<B>) 
                 Some(renamed) => live.table.find_link(&renamed),
                 None => {
                     let own = link.from.as_ref().filter(|(app, _)| *app == link.to.app);
-                    own.and_then(|(_, revision)| live.table.find_retired_link(&link.to, *revision))
+                    own.and_then(|(_, revision)| live.table.find_pinned_link(&link.to, *revision))
                         .or_else(|| live.table.find_link(&link.to))
                 }
             };

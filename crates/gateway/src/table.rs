@@ -171,8 +171,7 @@ pub(crate) struct AppTable {
     pub(crate) with_middleware: Vec<Arc<Route>>,
     pub(crate) middleware: MiddlewareChanges,
     links: Vec<Arc<Route>>,
-    /// Each serves only the callers of its own revision.
-    retired_links: Vec<Arc<Route>>,
+    pinned_links: Vec<Arc<Route>>,
     release: Option<ReleaseRule>,
     acme_hosts: Vec<String>,
 }
@@ -221,6 +220,8 @@ pub struct Route {
     pub(crate) target: usize,
     pub(crate) methods: Vec<Method>,
     pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
+    /// The only revision that may use it, if it is a pinned link.
+    pub(crate) caller: Option<RevisionNumber>,
 }
 
 /// The routes of one path are in the order of their apps, and those of one app in the order in which they were added.
@@ -335,10 +336,9 @@ impl RoutingTable {
         self.links.get(component)
     }
 
-    /// The route to `component` for the callers of its own `revision`, if that is retired and the serving revision lacks the component.
-    pub(crate) fn find_retired_link(&self, component: &ComponentId, revision: RevisionNumber) -> Option<&Arc<Route>> {
-        let mut routes = self.apps.get(&component.app)?.retired_links.iter();
-        routes.find(|route| route.rule.revision == revision && route.rule.component == *component)
+    /// The route to `component` that only the revision `caller` of its app uses.
+    pub(crate) fn find_pinned_link(&self, component: &ComponentId, caller: RevisionNumber) -> Option<&Arc<Route>> {
+        self.apps.get(&component.app)?.pinned_links.iter().find(|route| route.caller == Some(caller) && route.rule.component == *component)
     }
 
     /// The instances of `app`, in the order they were added.

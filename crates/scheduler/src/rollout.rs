@@ -305,15 +305,13 @@ impl<'a> AppPlanner<'a> {
         }
     }
 
-    /// Stops `revision`, except for the ready instances that it still calls. Those are parked, and hidden from all further steps.
+    /// Stops `revision`, except for the instances that are still called. Those are parked, and hidden from all further steps.
     fn stop_revision(&mut self, revision: RevisionNumber, serving: Option<RevisionNumber>, why: &str, capacity: &mut FreeCapacity) {
         let (state, observed) = (self.state, self.observed);
         let serving = serving.and_then(|number| state.revision(&self.app.id, number)).filter(|_| state.has_schema(PARK_REMOVED_SCHEMA));
         let called = serving.map(|serving| stop_order::called_by_retired(state, observed, revision, serving)).unwrap_or_default();
         let is_needed = |placement: &Placement| {
-            placement.revision == revision
-                && called.contains(&placement.instance.component)
-                && *observed.phase(placement) == PlacementPhase::Ready
+            placement.revision == revision && called.contains(&placement.instance.component) && !is_failed(observed.phase(placement))
         };
         for (_, placement) in self.running.extract_if(.., |_, placement| is_needed(placement)).collect::<Vec<_>>() {
             self.park_retired(placement, capacity);

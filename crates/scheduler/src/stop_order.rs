@@ -44,14 +44,15 @@ pub(crate) fn called_by_deleted(state: &State, observed: &ObservedState, app: &A
     called
 }
 
-/// The components that `serving` lacks, and that instances of the revision `retired` may still call.
+/// The components that `serving` lacks, and that instances of `leaving` or of a revision that has left before may still call.
 pub(crate) fn called_by_retired(
     state: &State,
     observed: &ObservedState,
-    retired: RevisionNumber,
+    leaving: RevisionNumber,
     serving: &Revision,
 ) -> BTreeSet<ComponentId> {
-    let callers = state.placements_of(&serving.app).filter(|placement| placement.revision == retired);
+    let has_left = |one: &Placement| state.app(&serving.app).is_some_and(|app| app.is_retired(one.revision) && !app.is_standby(one));
+    let callers = state.placements_of(&serving.app).filter(|placement| placement.revision == leaving || has_left(placement));
     still_called(state, observed, callers, |target| target.app == serving.app && serving.component(target.component.as_str()).is_none())
 }
 

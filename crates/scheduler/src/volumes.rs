@@ -132,6 +132,7 @@ impl<'a> VolumePlanner<'a> {
             Successor::Placement(placement, Claim::Run) if may_borrow => {
                 format!("the Job `{}` borrows the Volume `{name}`", placement.instance.component.app.name)
             }
+            Successor::Placement(_, Claim::Release) if self.awaits_its_callers(holder) => return None,
             Successor::Placement(placement, claim) if held < claim && claim < Claim::Run => {
                 format!("the Volume `{name}` goes to {} of {}", placement.instance, placement.revision)
             }
@@ -142,6 +143,13 @@ impl<'a> VolumePlanner<'a> {
             Successor::Placement(..) => return None,
         };
         Some((StopCause::Unwanted, why))
+    }
+
+    /// Whether `holder` runs only until its callers have stopped. A release can wait for that, because it has no traffic yet.
+    fn awaits_its_callers(&self, holder: &Placement) -> bool {
+        let component = &holder.instance.component;
+        let app = self.state.app(&component.app).filter(|app| !app.is_standby(holder));
+        app.is_some_and(|app| app.is_deleting || self.state.is_removed(app, holder.revision, &component.component))
     }
 
     /// Whether `placement` was placed to replace `holder`. A node that has only missed some reports keeps the Volume.

@@ -119,17 +119,24 @@ pub(super) fn assigned(
     let all_routes = routes.iter().chain(release.iter().flat_map(|release| &release.routes));
     let secrets = secrets(state, &record.id, &programs, all_routes, sources);
     let mut in_use: BTreeSet<_> = release.iter().flat_map(|release| [release.rule.old, release.rule.new]).chain(serving).collect();
-    let removed = removed_targets(state, record, programs.iter().filter(|program| !in_use.contains(&program.revision)));
-    in_use.extend(removed.iter().map(|(_, revision)| revision));
+    let pinned_links = super::pinned_links::of(state, record, programs.iter().filter(|program| !in_use.contains(&program.revision)));
+    in_use.extend(pinned_links.iter().map(|link| link.revision));
     let upstreams = upstreams(state, &record.id, &in_use);
     let (app, middleware) = (record.id.clone(), super::middleware_changes::of(state, record, |revision| sources.app(revision)));
-    Some(AssignedApp { app, programs, routes, secrets, prepare, serving, release, upstreams, removed, middleware, targets, guarded: None })
-}
-
-fn removed_targets<'a>(state: &State, app: &AppRecord, callers: impl Iterator<Item = &'a AssignedProgram>) -> Vec<(Name, RevisionNumber)> {
-    let links = callers.flat_map(|caller| caller.links.values().map(|to| (to, caller.revision)));
-    let removed = links.filter(|(to, revision)| to.app == app.id && state.is_removed(app, *revision, &to.component));
-    removed.map(|(to, revision)| (to.component.clone(), revision)).collect::<BTreeSet<_>>().into_iter().collect()
+    Some(AssignedApp {
+        app,
+        programs,
+        routes,
+        secrets,
+        prepare,
+        serving,
+        release,
+        upstreams,
+        pinned_links,
+        middleware,
+        targets,
+        guarded: None,
+    })
 }
 
 fn upstreams(state: &State, app: &AppId, numbers: &BTreeSet<RevisionNumber>) -> Vec<(Name, RevisionNumber)> {

@@ -20,6 +20,7 @@ pub mod load;
 mod middleware_changes;
 mod node_faults;
 pub mod object_views;
+mod pinned_links;
 pub mod regions;
 mod release;
 pub mod reports;

@@ -68,9 +68,8 @@ pub(crate) fn choose(
             return Ok((found, Some(Box::new(Choice { is_new: true, counter, mark, ..Choice::default() }))));
         }
     };
-    // A call within a retired revision is no part of a later release.
-    let has_revision = |release: &&TableRelease| [release.rule.old, release.rule.new].contains(&serving.route.rule.revision);
-    let Some(release) = live.table.releases.get(&serving.route.rule.component.app).filter(has_revision) else { return Ok((serving, None)) };
+    let release = live.table.releases.get(&serving.route.rule.component.app).filter(|_| serving.route.caller.is_none());
+    let Some(release) = release else { return Ok((serving, None)) };
     let (rule, second) = (&release.rule, second(release));
     let (new, old) = if rule.split == Split::Watch { (Some(serving.clone()), second) } else { (second, Some(serving.clone())) };
     let has_several_hosts = release.second.has_several_hosts();

@@ -81,7 +81,7 @@ impl TableBuilder {
             return Err(TableError::Host { component: rule.component, host: rule.host });
         }
         let target = self.target(&rule.component, rule.revision);
-        let route = Arc::new(Route { rule, target, methods, headers });
+        let route = Arc::new(Route { rule, target, methods, headers, caller: None });
         let part = self.part(&route.rule.component.app);
         part.guarded.extend(route.guard().map(|_| route.clone()));
         part.with_middleware.extend(route.rule.behind.as_ref().map(|_| route.clone()));
@@ -92,22 +92,22 @@ impl TableBuilder {
     /// Allows other components of this node to call `component` at `revision`.
     pub fn link(&mut self, component: &ComponentId, revision: RevisionNumber) {
         let link = self.link_route(component, revision, false);
-        self.part(&component.app).links.push(link);
+        self.part(&component.app).links.push(Arc::new(link));
     }
 
     /// The same for a component that is an upstream at `revision`.
     pub fn upstream_link(&mut self, component: &ComponentId, revision: RevisionNumber) {
         let link = self.link_route(component, revision, true);
-        self.part(&component.app).links.push(link);
+        self.part(&component.app).links.push(Arc::new(link));
     }
 
-    /// Allows only the callers of the retired `revision` to call its `component`, which the serving revision lacks.
-    pub fn retired_link(&mut self, component: &ComponentId, revision: RevisionNumber, is_upstream: bool) {
-        let link = self.link_route(component, revision, is_upstream);
-        self.part(&component.app).retired_links.push(link);
+    /// Sends the calls of the revision `from` of the same app to `component` at `revision`, whatever serves or is released.
+    pub fn pinned_link(&mut self, from: RevisionNumber, component: &ComponentId, revision: RevisionNumber, is_upstream: bool) {
+        let link = Route { caller: Some(from), ..self.link_route(component, revision, is_upstream) };
+        self.part(&component.app).pinned_links.push(Arc::new(link));
     }
 
-    fn link_route(&mut self, component: &ComponentId, revision: RevisionNumber, is_upstream: bool) -> Arc<Route> {
+    fn link_route(&mut self, component: &ComponentId, revision: RevisionNumber, is_upstream: bool) -> Route {
         let rule = RouteRule {
             component: component.clone(),
             revision,
@@ -132,7 +132,7 @@ impl TableBuilder {
             targets: Vec::new(),
         };
         let target = self.target(component, revision);
-        Arc::new(Route { rule, target, methods: Vec::new(), headers: Vec::new() })
+        Route { rule, target, methods: Vec::new(), headers: Vec::new(), caller: None }
     }
 
     /// Sets how the middleware of the other revisions of `app` differs.

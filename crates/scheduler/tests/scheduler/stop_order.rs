@@ -112,3 +112,21 @@ fn a_caller_on_a_silent_node_is_not_waited_for() {
     cluster.observed.silent.extend(cluster.state.nodes().map(|node| node.id));
     assert_eq!(stop_order(&mut cluster, 1), "ab");
 }
+
+#[test]
+fn a_removed_component_also_waits_for_the_callers_of_an_earlier_revision() {
+    let mut cluster = started(8 << 30, "ab b");
+    let slow = cluster.state.placements().find(|one| one.instance.component.component.as_str() == "a").expect("the caller").id;
+    for components in ["ab b x", "a"] {
+        deploy(&mut cluster, components, "0s");
+        for _ in 0..6 {
+            let plan = cluster.plan();
+            cluster.apply_plan(plan);
+            for placement in cluster.state.placements().filter(|one| one.id != slow).cloned().collect::<Vec<_>>() {
+                cluster.report(&placement, if placement.should_run() { PlacementPhase::Ready } else { PlacementPhase::Stopped });
+            }
+        }
+    }
+    assert!(cluster.state.placements().any(|one| one.revision.0 == 2 && one.should_run()));
+    assert_eq!(stop_order(&mut cluster, 2), "b");
+}

@@ -135,9 +135,9 @@ impl Journaled for AssignmentState {
 }
 
 fn assigned(app: &AppId, part: &AppAssignment) -> AssignedApp {
-    let AppAssignment { programs, routes, prepare, serving, release, upstreams, removed, middleware, targets: _ } = part.clone();
+    let AppAssignment { programs, routes, prepare, serving, release, upstreams, pinned_links, middleware, targets: _ } = part.clone();
     let programs = programs.iter().map(|program| AssignedProgram::clone(program)).collect();
-    AssignedApp { programs, routes, prepare, serving, release, upstreams, removed, middleware, ..AssignedApp::empty(app.clone()) }
+    AssignedApp { programs, routes, prepare, serving, release, upstreams, pinned_links, middleware, ..AssignedApp::empty(app.clone()) }
 }
 
 /// Writes every new assignment to disk and shows its generation in `kept`; ends with the sender. Reports wait for the

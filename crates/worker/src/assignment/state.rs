@@ -72,8 +72,7 @@ pub struct AppAssignment {
     pub release: Option<AssignedRelease>,
     /// The components that are upstreams, by revision.
     pub upstreams: Vec<(model::id::Name, RevisionNumber)>,
-    /// See [`AssignedApp::removed`].
-    pub removed: Vec<(model::id::Name, RevisionNumber)>,
+    pub pinned_links: Vec<api::node::PinnedLink>,
     pub middleware: model::release::MiddlewareChanges,
     /// See [`AssignedApp::targets`]. Only drains read them, so they are not saved.
     pub targets: Vec<String>,
@@ -205,9 +204,13 @@ impl AssignmentState {
         }
         gone.into_iter().for_each(|app| self.replace_app(&app, AppAssignment::default()));
         for assigned in offered.apps {
-            let AssignedApp { app, programs, routes, prepare, serving, release, upstreams, removed, middleware, targets, .. } = assigned;
+            let AssignedApp { app, programs, routes, prepare, serving, release, upstreams, pinned_links, middleware, targets, .. } =
+                assigned;
             let programs = programs.into_iter().map(Arc::new).collect();
-            self.replace_app(&app, AppAssignment { programs, routes, prepare, serving, release, upstreams, removed, middleware, targets });
+            self.replace_app(
+                &app,
+                AppAssignment { programs, routes, prepare, serving, release, upstreams, pinned_links, middleware, targets },
+            );
         }
         self.forget_stopped();
         self.version += 1;

@@ -102,8 +102,9 @@ impl GatewayFeed {
         if !part.middleware.is_empty() {
             builder.middleware_changes(app, part.middleware.clone());
         }
-        for removed @ (name, revision) in &part.removed {
-            builder.retired_link(&app.component(name.clone()), *revision, part.upstreams.contains(removed));
+        for link in &part.pinned_links {
+            let is_upstream = part.upstreams.contains(&(link.to.clone(), link.revision));
+            builder.pinned_link(link.from, &app.component(link.to.clone()), link.revision, is_upstream);
         }
         let first = ProgramKey::first_of(app).component;
         let mut linked: BTreeSet<ComponentId> = self.linked.keys_from(&first).take_while(|one| one.app == *app).cloned().collect();

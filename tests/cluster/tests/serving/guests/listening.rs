@@ -211,6 +211,30 @@ async fn shutdown_code_reaches_a_component_that_its_release_removes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_slow_caller_keeps_its_target_and_its_volume_through_further_releases() {
+    let node = Node::start().await;
+    let target = component(&format!("{ONE_PROCESS}, volume: {{to: files, paths: {{data: /data}}}}"));
+    let caller = |name: &str| {
+        let link = format!("env: {{FAREWELL: db.internal/write/{name}}}, links: {{http: {{db: {{to: db}}}}}}");
+        format!("front: {}, db: {target}", component(&format!("routes: [{{host: {HOST}}}], {ONE_PROCESS}, {link}")))
+    };
+    let deploy = |components: &str| {
+        let manifests = format!("{}---\n{}", volume::volume(""), app(&format!("rollout: {{watch: 0s}}, components: {{{components}}}")));
+        let manifest = node.write("web.yaml", &manifests);
+        node.run(&format!("apply -f {} --yes --accept-permissions", manifest.display())).expect(0);
+    };
+    deploy(&caller("first"));
+    let releases = async {
+        node.until_says("logs web", "sleeping").await;
+        deploy(&caller("second"));
+        deploy(&format!("front: {}", component(&format!("routes: [{{host: {HOST}}}]"))));
+        deploy(&format!("store: {}", target.replacen("listen:", &format!("routes: [{{host: {HOST}}}], listen:"), 1)));
+    };
+    assert_eq!(tokio::join!(send(&node, "GET", "/sleep/15000", ""), releases).0.status, 200);
+    assert_eq!(send(&node, "GET", "/read/first", "").await.body, "bye");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_blocking_server_in_c_serves_and_learns_of_its_end() {
     let (project, _turn) = parity::copy_of("tests/c-server");
     rust::build(Command::new(binary()).args(["componentize", "."]), &project).expect(0);
