@@ -246,21 +246,22 @@ async fn a_new_middleware_ends_the_streams_that_have_missed_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_in_a_middleware_outlasts_the_name_of_its_next() {
     let node = Node::start().await;
-    let with_next = |name: &str| {
+    let with_next = |name: &str, program: &str| {
         let front = json!({"source": guest("parts-forger"), "routes": [{"host": HOST}], "next": name, "resources": {"timeout": "2m"}});
-        app(&json!({"front": front, name: {"source": guest("hello")}}))
+        app(&json!({"front": front, name: {"source": guest(program)}}))
     };
-    node.apply(&with_next("web")).expect(0);
-    node.apply_with_permissions(&with_next("renamed")).expect(0);
+    node.apply(&with_next("web", "hello")).expect(0);
+    node.apply_with_permissions(&with_next("renamed", "echo")).expect(0);
     let mut stream = TcpStream::connect(&node.http).await.expect("a connection");
     let head = format!("POST /buffered HTTP/1.1\r\nhost: {HOST}\r\nexpect: 100-continue\r\ncontent-length: 1\r\nconnection: close\r\n\r\n");
     stream.write_all(head.as_bytes()).await.expect("sent");
     assert!(receives(&mut stream, "100 Continue").await);
 
     node.run("rollout undo app/shop --yes").expect(0);
-    eventually("the end of `renamed`", || async { (!node.run("get instances").out.contains("renamed")).then_some(()) }).await;
+    node.until_says("get instances", "draining").await;
     stream.write_all(b"x").await.expect("sent");
     assert!(receives(&mut stream, "Hello from Shoal").await);
+    eventually("the end of `renamed`", || async { (!node.run("get instances").out.contains("renamed")).then_some(()) }).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
